@@ -2,6 +2,8 @@
 //! because reports have to outlive it.
 //!
 //! Reports are JSON and stored as in Ceph: as config-keys named `mgr/crash/crash/ID`.
+//!
+//! Unlike Ceph's, with which `ceph` exits with 0, commands that fail return an error: scripts depend on it.
 
 use std::time::Duration;
 
@@ -16,10 +18,6 @@ use crate::core::Mon;
 
 const PREFIX: &str = "mgr/crash/crash/";
 const DAY: u64 = 86_400;
-
-/// What these commands return if they fail. As in Ceph's module, the number that clients get is positive, so that `ceph`
-/// prints the message and exits with 0.
-const INVALID: i32 = -errno::EINVAL;
 
 /// A crash report.
 #[derive(Debug, Clone)]
@@ -118,7 +116,7 @@ fn pretty(value: &Value) -> String {
 fn find(c: &Cmd) -> Result<Report, Fail> {
     let id = c.arg("id")?;
     let found = c.mon.state.get(Space::ConfigKey, &format!("{PREFIX}{id}")).and_then(|json| Report::parse(json).ok());
-    found.ok_or_else(|| Fail(INVALID, format!("crash info: {id} not found")))
+    found.ok_or_else(|| Fail(errno::EINVAL, format!("crash info: {id} not found")))
 }
 
 fn listed(c: &Cmd, reports: &[Report]) -> Reply {
@@ -170,7 +168,7 @@ pub fn info(c: &mut Cmd) -> CmdResult {
 
 pub fn json_report(c: &mut Cmd) -> CmdResult {
     if c.arg("hours")?.parse::<i64>().is_err() {
-        return fail(INVALID, "<hours> argument must be integer");
+        return fail(errno::EINVAL, "<hours> argument must be integer");
     }
     let mut programs: SortedMap<String, u64> = SortedMap::new();
     for r in all(c.mon) {
@@ -181,7 +179,8 @@ pub fn json_report(c: &mut Cmd) -> CmdResult {
 }
 
 pub fn post(c: &mut Cmd) -> CmdResult {
-    let mut r = Report::parse(&c.data).map_err(|why| Fail(INVALID, format!("malformed crash metadata: {why}")))?;
+    let mut r =
+        Report::parse(&c.data).map_err(|why| Fail(errno::EINVAL, format!("malformed crash metadata: {why}")))?;
     if let Some(signature) = r.signature() {
         r.fields.insert("stack_sig".to_owned(), signature.into());
     }
@@ -215,7 +214,7 @@ pub fn rm(c: &mut Cmd) -> CmdResult {
 pub fn prune(c: &mut Cmd) -> CmdResult {
     match c.arg("keep")?.parse::<u64>() {
         Ok(days) => forget(c, days.saturating_mul(DAY)),
-        Err(_) => return fail(INVALID, "keep argument must be integer"),
+        Err(_) => return fail(errno::EINVAL, "keep argument must be integer"),
     }
     Ok(Reply::default())
 }

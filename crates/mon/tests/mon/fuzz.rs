@@ -213,9 +213,7 @@ fn no_command_panics_and_commands_that_fail_change_nothing() {
                 wrong.push(format!("{r}, and yet something changed: {cmd}"));
             }
             assert!(c.exited.is_none(), "the monitor ended: {cmd}");
-            // Ceph's commands about crashes return a positive number when they fail.
-            let is_crash = cmd.contains(r#""prefix":"crash "#);
-            if !(-200..=0).contains(&r) && !is_crash {
+            if !(-200..=0).contains(&r) {
                 wrong.push(format!("{r} is no errno: {cmd}"));
             }
         }
