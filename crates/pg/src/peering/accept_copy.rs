@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! - Nothing is given up while an OSD that served the PG is down and not declared lost.
+//! - Only one copy is accepted. Two could get the same version, and would pass for identical.
 //! - No other copy catches up from the log, whose writes this copy may lack: all are compared object by object (backfill).
 
 use std::cmp::Reverse;
@@ -18,6 +19,7 @@ use types::errno::{EBUSY, EINVAL, ENOENT, EPERM, EROFS};
 use types::{EVersion, HObject, LogEntry, OsdId, PgInfo};
 
 use super::Step;
+use crate::choose;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::export_import::stored_version;
@@ -61,7 +63,13 @@ impl Primary {
         if !matches!(&self.phase, crate::primary::Phase::Peering(p) if matches!(p.step, Step::Incomplete)) {
             return Err((EINVAL, format!("pg {pgid} is not incomplete, so it does not need this")));
         }
-        let mut copies: Vec<(OsdId, &PgInfo)> = self.all_infos(pg).into_iter().filter(|(_, i)| !i.is_empty()).collect();
+        let infos = self.all_infos(pg);
+        if let Some(best) = choose::best_info(&infos, pg.whoami, |_| true) {
+            let text =
+                format!("osd.{best} has a complete copy of pg {pgid}; `spirula explain {pgid}` says what it waits for");
+            return Err((EINVAL, text));
+        }
+        let mut copies: Vec<(OsdId, &PgInfo)> = infos.into_iter().filter(|(_, i)| !i.is_empty()).collect();
         copies.sort_by_key(|(_, i)| Reverse((i.last_backfill.clone(), i.last_update)));
         if copies.is_empty() {
             return Err((ENOENT, format!("no OSD that is up has any part of pg {pgid}")));
@@ -116,6 +124,8 @@ impl Primary {
         let mut text = if info.is_incomplete() {
             let part = part_before(pg, &info.last_backfill);
             format!("about {part}% of the objects, and of the others at most what it had before it was backfilled")
+        } else if info.has_missing() {
+            "all objects but those that it had not recovered yet".to_owned()
         } else {
             "all objects".to_owned()
         };
@@ -147,17 +157,26 @@ impl Primary {
             let text = format!("{content}. What it lacks is given up for good: repeat with --yes-i-really-mean-it");
             return Err((EPERM, text));
         }
+        let chosen = self.peering().map_or(osd, |p| *p.accepted.get_or_insert(osd));
+        if chosen != osd {
+            return Err((
+                EBUSY,
+                format!("the copy of osd.{chosen} was accepted already; pg {pgid} waits for that OSD"),
+            ));
+        }
         env.cluster_log(Level::Warn, format!("{pgid} goes on with an operator's choice: {content}"));
-        if osd == pg.whoami {
+        let when = if osd == pg.whoami {
             pg.accept(env);
             self.get_log(pg, env);
+            ""
         } else {
             let epoch = pg.map.epoch;
             let (op, pgid) = (ACCEPT, pg.id);
             env.send_osd(osd, MOSDPGBackfill { op, map_epoch: epoch, query_epoch: epoch, pgid, ..Default::default() });
-        }
+            " when that OSD confirms (if it never does, upgrade it and repeat this)"
+        };
         Ok(format!(
-            "pg {pgid} goes on with the copy of osd.{osd}; objects that are still missing are listed as unfound"
+            "pg {pgid} goes on with the copy of osd.{osd}{when}; objects that are still missing are listed as unfound"
         ))
     }
 }

@@ -15,7 +15,7 @@ impl Primary {
             env.out.push(PgOutput::UpThru { want: pg.info.history.same_interval_since });
         }
         let step = Step::GetInfo { requested: SortedSet::new() };
-        self.enter(pg, env, Phase::Peering(Peering { prior, step, history_les_bound: false }));
+        self.enter(pg, env, Phase::Peering(Peering { prior, step, history_les_bound: false, accepted: None }));
         self.ask_infos(pg, env);
         self.got_all_infos(pg, env);
     }

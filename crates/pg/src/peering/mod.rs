@@ -34,6 +34,8 @@ pub(crate) struct Peering {
     pub step: Step,
     /// Only the shared history says how far a log must reach; that may be why no copy is good enough.
     pub history_les_bound: bool,
+    /// The OSD whose copy an operator has accepted.
+    pub accepted: Option<OsdId>,
 }
 
 #[derive(Debug)]
