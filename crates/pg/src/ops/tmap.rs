@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
+use os::TxOp;
 use sorted::SortedMap;
 use types::errno::{EEXIST, EINVAL, ENODATA, ENOENT, EOPNOTSUPP};
 
@@ -109,6 +110,18 @@ impl Exec<'_, '_> {
         if !self.is_visible() || self.obs.oi.size == 0 {
             return Ok(None);
         }
-        decoded(&self.read_now(0, 0)?).map(Some)
+        let data = match self.just_written() {
+            Some(data) => data,
+            None => self.read_now(0, 0)?,
+        };
+        decoded(&data).map(Some)
+    }
+
+    /// The object's data, if an earlier op of the vector has replaced all of it. Reads only see what was there before.
+    fn just_written(&self) -> Option<Bytes> {
+        match self.txn.ops.iter().rfind(|op| matches!(op, TxOp::Write { .. }))? {
+            TxOp::Write { off: 0, data, .. } if data.len() as u64 == self.obs.oi.size => Some(data.clone()),
+            _ => None,
+        }
     }
 }

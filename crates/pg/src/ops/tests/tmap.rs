@@ -32,6 +32,15 @@ fn a_trivial_map_is_updated_key_by_key() {
 }
 
 #[test]
+fn all_updates_of_a_trivial_map_in_one_request_count() {
+    let mut r = Rig::new();
+    let set = |key| update(&[command(b's', key, Some("1"))]);
+    assert_eq!(r.run("o", vec![set("a"), set("b")]), 0);
+    assert_eq!(r.run("o", vec![set("c"), set("d")]), 0);
+    assert_eq!(r.data("o"), map("", &[("a", "1"), ("b", "1"), ("c", "1"), ("d", "1")]));
+}
+
+#[test]
 fn a_refused_update_of_a_trivial_map_changes_nothing() {
     let mut r = Rig::new();
     let kept = command(b's', "a", Some("1"));
