@@ -290,7 +290,7 @@ impl PgConfig {
             allow_recovery_below_min_size: c.bool("osd_allow_recovery_below_min_size"),
             force_auth_primary_missing_objects: c.u64("osd_force_auth_primary_missing_objects"),
             epoch_persisted_max_stale: c.u64("osd_pg_epoch_persisted_max_stale") as u32,
-            max_object_size: c.u64("osd_max_object_size"),
+            max_object_size: c.u64("osd_max_object_size").min(os::OBJECT_SIZE_MAX),
             max_write_size: c.u64("osd_max_write_size") << 20,
             max_attr_size: c.u64("osd_max_attr_size"),
             max_attr_name_len: c.u64("osd_max_attr_name_len"),

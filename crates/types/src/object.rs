@@ -127,7 +127,7 @@ impl SnapContext {
     /// Strictly descending, and none newer than `seq`.
     pub fn is_valid(&self) -> bool {
         let newest_fits = self.snaps.first().is_none_or(|s| *s <= self.seq);
-        self.seq <= crate::hobject::SNAP_HEAD
+        self.seq < crate::hobject::SNAP_HEAD
             && newest_fits
             && self.snaps.windows(2).all(|w| w[0] > w[1])
             && self.snaps.last() != Some(&0)

@@ -34,6 +34,7 @@ impl Exec<'_, '_> {
             let data = read.map_err(|e| self.damaged(e))?;
             return self.check_length(off, len, data.unwrap_or_default()).map(Some);
         }
+        self.data_bytes += len;
         self.wanted.push(ReadRange { soid: self.goid.hobj.clone(), off, len });
         Ok(None)
     }

@@ -9,7 +9,7 @@ use cls::Errno;
 use denc::{ByteStr, Decode, Decoder, Encoder};
 use messages::{MOSDOp, OpResult};
 use os::{Coll, ReadError, Transaction, TxOp};
-use types::errno::{EAGAIN, ECANCELED, EINVAL, ENOENT, EOPNOTSUPP, EOVERFLOW, ERANGE};
+use types::errno::{EAGAIN, ECANCELED, EINVAL, EMSGSIZE, ENOENT, EOPNOTSUPP, EOVERFLOW, ERANGE};
 use types::osd_op::{OpArgs, OsdOp, op, op_flag};
 use types::{
     GHObject, HObject, IntervalSet, ObjectCleanRegions, ObjectStatSum, OsdReqId, SnapContext, SnapSet, UTime, Version,
@@ -80,6 +80,8 @@ pub(super) struct Exec<'a, 'e> {
     pub effects: Vec<Effect>,
     /// Large reads that must be done before the vector can finish.
     pub wanted: Vec<ReadRange>,
+    /// The bytes that the ops so far write, return, or wait for.
+    pub data_bytes: u64,
 }
 
 impl<'a, 'e> Exec<'a, 'e> {
@@ -110,6 +112,7 @@ impl<'a, 'e> Exec<'a, 'e> {
             copied: None,
             effects: Vec::new(),
             wanted: Vec::new(),
+            data_bytes: 0,
         }
     }
 
@@ -128,7 +131,17 @@ impl<'a, 'e> Exec<'a, 'e> {
 
     pub fn push(&mut self, op: TxOp) {
         self.modify = true;
+        if let TxOp::Write { data, .. } = &op {
+            self.data_bytes += data.len() as u64;
+        }
         self.txn.push(op);
+    }
+
+    /// A short vector can read or write a whole object thousands of times. Unlike Ceph, this refuses one that needs more
+    /// memory than the largest write, and twice the largest object.
+    fn check_data_bytes(&self) -> Step {
+        let max = self.env.cfg.max_write_size + 2 * self.env.cfg.max_object_size;
+        if self.data_bytes <= max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
     }
 
     /// Creates the object unless it exists. The transaction needs no operation for that: writing the object's info
@@ -161,6 +174,8 @@ impl<'a, 'e> Exec<'a, 'e> {
         let mut result = 0;
         for (op, out) in msg.ops.iter().zip(results) {
             let outcome = self.run_op(op, out);
+            self.data_bytes += out.outdata.len() as u64;
+            self.check_data_bytes()?;
             result = match outcome {
                 Ok(value) => value.unwrap_or(result),
                 Err(Stop::Errno(errno)) => -errno,

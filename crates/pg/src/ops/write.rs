@@ -42,11 +42,11 @@ impl Exec<'_, '_> {
             // The write was sent before a truncation and arrives after it.
             data.truncate(usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX));
         }
-        if truncate_seq > seq {
-            self.truncate_ahead(truncate_size, truncate_seq);
-        }
         let len = data.len() as u64;
         self.check_range(offset, len)?;
+        if truncate_seq > seq {
+            self.truncate_ahead(truncate_size, truncate_seq)?;
+        }
         self.create_object();
         self.modify = true;
         let size = self.obs.oi.size;
@@ -64,16 +64,21 @@ impl Exec<'_, '_> {
     }
 
     /// The write was sent after a truncation and arrives before it: truncate first.
-    fn truncate_ahead(&mut self, truncate_size: u64, truncate_seq: u64) {
+    fn truncate_ahead(&mut self, truncate_size: u64, truncate_seq: u64) -> Step {
         if self.is_visible() {
+            self.check_range(0, truncate_size)?;
             self.push(TxOp::Truncate { coll: self.coll(), oid: self.goid.clone(), size: truncate_size });
             let cut = self.obs.oi.size.saturating_sub(truncate_size);
             self.modified.insert(truncate_size, cut);
             self.clean.mark_data_region_dirty(truncate_size, cut);
+            if truncate_size != self.obs.oi.size {
+                self.obs.oi.clear_data_digest();
+            }
             self.resize(truncate_size);
         }
         self.obs.oi.truncate_seq = truncate_seq;
         self.obs.oi.truncate_size = truncate_size;
+        Ok(())
     }
 
     /// Updates the data digest if the write replaces or extends all data, otherwise clears it.

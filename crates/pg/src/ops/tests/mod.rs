@@ -7,6 +7,7 @@ mod families;
 mod io;
 mod listing;
 mod omap;
+mod random;
 mod replay;
 mod snap;
 mod tmap;
