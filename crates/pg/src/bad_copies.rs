@@ -4,7 +4,7 @@
 //! A bad copy counts as missing until it is replaced. So clients wait for it as for any recovery, and nobody reads it.
 //! (Ceph: `PG::repair_object`, `PrimaryLogPG::rep_repair_primary_object`)
 
-use os::Coll;
+use os::{Coll, ObjectRead};
 use types::{EVersion, HObject, MissingItem, OsdId};
 
 use crate::copy::PgCopy;
@@ -72,12 +72,27 @@ impl Primary {
         pg.lift_object_backoffs(env, soid);
     }
 
+    /// The other members that should have an object.
+    fn others_with(&self, pg: &PgCopy, soid: &HObject) -> Vec<OsdId> {
+        let has_it = |o: &OsdId| *o != pg.whoami && self.peers.missing.get(o).is_none_or(|m| !m.contains(soid));
+        pg.actingset().into_iter().filter(has_it).collect()
+    }
+
+    /// Whether our copy does not have the size that its info says, while another member may have a good one. Nobody must
+    /// get ours then: the members with a good one may leave the PG afterwards.
+    pub(crate) fn has_replaceable_wrong_size(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+        let repairs = &self.scrub.repairs;
+        pg.has_wrong_size(env.store, soid)
+            && !repairs.is_repairing(soid)
+            && !repairs.is_unrecoverable(soid)
+            && !self.others_with(pg, soid).is_empty()
+    }
+
     /// Our copy cannot be read. Treats it as missing if another member should have a good one; false if there is none.
     /// If nothing here tells its version any more, that is 0, and the version that the others have will do.
     pub(crate) fn lose_unreadable_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
         let version = pg.expected_version(env, soid).unwrap_or_default();
-        let has_it = |o: &OsdId| *o != pg.whoami && self.peers.missing.get(o).is_none_or(|m| !m.contains(soid));
-        let sources: Vec<OsdId> = pg.actingset().into_iter().filter(has_it).collect();
+        let sources = self.others_with(pg, soid);
         if sources.is_empty() {
             return false;
         }
@@ -113,6 +128,14 @@ impl Primary {
 }
 
 impl PgCopy {
+    /// Whether the stored object is shorter or longer than its info says. A write to an object that the disk has lost
+    /// leaves such a copy, with the right version.
+    pub(crate) fn has_wrong_size(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {
+        let (coll, oid) = (self.coll(), soid.clone().into());
+        let found = (store.stat(coll, &oid), read_object_info(store, coll, &oid));
+        matches!(found, (Ok(Some(stat)), Ok(Some(oi))) if stat.size != oi.size)
+    }
+
     /// The version that our copy of an object should have, from the first source that still knows it.
     fn expected_version(&mut self, env: &Env, soid: &HObject) -> Option<EVersion> {
         let context = self.contexts.load(env.store, Coll::Pg(self.id), soid).map(|c| c.obs.oi.version);

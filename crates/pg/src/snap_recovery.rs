@@ -46,9 +46,10 @@ impl PgCopy {
         raw.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default()
     }
 
+    /// Whether we have an object, and its data can stand for that of another.
     fn has_object(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {
         let exists = || store.stat(self.coll(), &GHObject::from(soid.clone())).is_ok_and(|s| s.is_some());
-        !self.missing.contains(soid) && exists()
+        !self.missing.contains(soid) && exists() && !self.has_wrong_size(store, soid)
     }
 
     /// Limits the pull of a clone to the data that our other clones do not share. A head is always pulled completely,

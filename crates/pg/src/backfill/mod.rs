@@ -134,10 +134,11 @@ impl Primary {
         Ok(())
     }
 
-    /// Whether our copy has a damaged info or snapset, and another member's replaces it first. Otherwise the damage would
+    /// Whether our copy has a damaged info, snapset or size, and another member's replaces it first. Otherwise the damage would
     /// spread to the targets, and the members that have an intact copy may leave the PG afterwards.
     fn replaces_damaged_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
-        let is_sound = pg.contexts.load(env.store, pg.coll(), soid).is_ok();
+        let is_sound =
+            pg.contexts.load(env.store, pg.coll(), soid).is_ok() && !self.has_replaceable_wrong_size(pg, env, soid);
         !is_sound && self.repair_own_copy(pg, env, soid)
     }
 

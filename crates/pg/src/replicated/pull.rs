@@ -57,14 +57,12 @@ impl Primary {
         if push.version.is_zero() && self.push_refused(pg, env, from, &soid) {
             return;
         }
+        let is_bad = push.before_progress.first && self.is_bad_copy(pg, from, &push);
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         if push.before_progress != transfer.progress && !push.version.is_zero() {
             return;
         }
-        // A copy as bad as ours would be fetched again and again.
-        let is_no_better =
-            self.scrub.repairs.is_repairing(&soid) && push.before_progress.first && !has_sound_attrs(&push);
-        if push.version.is_zero() || !is_sane(&push) || is_no_better {
+        if push.version.is_zero() || !is_sane(&push) || is_bad {
             return self.pull_failed(pg, env, &soid, from);
         }
         transfer.progress = push.after_progress.clone();
@@ -99,6 +97,16 @@ impl Primary {
             env.tracker.count_recovered(size);
         } else {
             pg.send_pull(env, from, &soid, &next);
+        }
+    }
+
+    /// Whether the first piece of an object shows that we should not take this copy. In a repair, one that is as bad as ours
+    /// would be fetched again and again.
+    fn is_bad_copy(&mut self, pg: &PgCopy, from: OsdId, push: &PushOp) -> bool {
+        let has_wrong_size = push.recovery_info.size != push.recovery_info.oi.size;
+        match self.scrub.repairs.in_progress(&push.soid) {
+            Some(repair) => !has_sound_attrs(push) || has_wrong_size && repair.chosen.is_none(),
+            None => has_wrong_size && self.missing_loc.locations(&push.soid).any(|o| o != from && o != pg.whoami),
         }
     }
 

@@ -112,6 +112,9 @@ impl Primary {
         if replicas.is_empty() {
             return Pushes::NotNeeded;
         }
+        if self.has_replaceable_wrong_size(pg, env, soid) {
+            return Pushes::Unreadable;
+        }
         let Some(info) = pg.push_info(env, soid) else { return Pushes::Unreadable };
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let family = pg.family(env, soid);
