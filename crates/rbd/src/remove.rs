@@ -6,7 +6,9 @@ use std::time::Duration;
 use cls::rbd::{ChildSpec, GroupSpec, SnapshotInfo, SnapshotNamespace, TrashSpec, features};
 use denc::{ByteStr, to_bytes};
 use sorted::SortedMap;
-use types::errno::{EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EROFS};
+use types::errno::{
+    EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EPERM, EROFS,
+};
 use types::{PoolId, SNAP_HEAD, UTime};
 
 use crate::clone::metadata_of;
@@ -38,7 +40,8 @@ impl Keep {
     pub fn configured<'a>(pool: &Pool, configured: impl Fn(&str) -> Option<&'a str>) -> Result<Self> {
         let of_pool =
             metadata_of(&pool.other(pool.id, ByteStr::default()), "rbd_info").or_else(|errno| match errno {
-                ENOENT => Ok(SortedMap::new()),
+                // A key for one namespace may not be allowed to read them.
+                ENOENT | EPERM => Ok(SortedMap::new()),
                 errno => Err(errno),
             })?;
         let value = |name: &str| {

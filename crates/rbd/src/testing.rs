@@ -11,7 +11,7 @@ use denc::{ByteStr, to_bytes};
 use osdmap::OsdMap;
 use rados::{CommandReply, Event, Notified, ObjectOp, OpReply, PoolOp, Reply, Request};
 use sorted::{SortedMap, SortedSet};
-use types::errno::{EBLOCKLISTED, EEXIST, ENOENT, ENOTCONN, EOPNOTSUPP, ETIMEDOUT};
+use types::errno::{EBLOCKLISTED, EEXIST, ENOENT, ENOTCONN, EOPNOTSUPP, EPERM, ETIMEDOUT};
 use types::osd_op::{OpArgs, OsdOp, op, op_flag};
 use types::{
     AddrType, CloneInfo, EntityAddr, EntityName, NotifyReplies, ObjListSnapResponse, ObjListWatchResponse, PoolId,
@@ -51,6 +51,8 @@ struct Inner {
     dying: SortedMap<u64, (u32, bool)>,
     removed_snaps: SortedSet<SnapId>,
     removed_pools: SortedSet<PoolId>,
+    /// The only namespace that clients' keys allow.
+    only_nspace: Option<ByteStr>,
     /// Operations on removed pools.
     in_vain: u64,
     blocklisted: u32,
@@ -114,6 +116,11 @@ impl Fake {
         inner.removed_pools.insert(id);
         inner.objects.retain(|key, _| key.0 != id);
         inner.in_vain
+    }
+
+    /// Refuses operations in all other namespaces.
+    pub fn allow_only(&self, nspace: &str) {
+        self.lock().only_nspace = Some(nspace.into());
     }
 
     /// Ends a client's watches, and refuses its further requests.
@@ -304,6 +311,9 @@ impl Inner {
         if self.removed_pools.contains(&what.pool) {
             self.in_vain += 1;
             return OpReply::failed(ENOENT);
+        }
+        if self.only_nspace.as_ref().is_some_and(|only| *only != what.nspace) {
+            return OpReply::failed(EPERM);
         }
         let key = (what.pool, what.nspace.clone(), what.oid.clone());
         let watchers = self.watchers(&key);

@@ -90,6 +90,14 @@ fn an_image_can_be_created_written_and_removed() {
 }
 
 #[test]
+fn a_key_for_one_namespace_need_not_read_the_options_of_the_pool() {
+    let fake = Arc::new(Fake::default());
+    fake.allow_only("team");
+    let pool = fake.pool(10);
+    assert_eq!(Keep::configured(&pool.other(pool.id, "team".into()), |_| None), Ok(Keep::default()));
+}
+
+#[test]
 fn a_removed_image_is_kept_in_the_trash_if_the_options_say_so() {
     let fake = Arc::new(Fake::default());
     let pool = fake.pool(10);
