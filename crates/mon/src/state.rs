@@ -49,6 +49,11 @@ pub mod meta {
         let range = if addr.kind == types::AddrType::Cidr { "cidr:" } else { "" };
         format!("blocklisted/{range}{}", addr.legacy_str())
     }
+
+    /// Present while an OSD has a device class that was only assumed, because its disk is unknown.
+    pub fn assumed_class(osd: types::OsdId) -> String {
+        format!("assumed_class/{osd}")
+    }
 }
 
 const APPLIED: &str = "applied";

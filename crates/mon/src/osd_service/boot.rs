@@ -10,6 +10,7 @@ use super::location;
 use crate::change::Space;
 use crate::core::{Cx, Mon};
 use crate::handlers::Handled;
+use crate::state::meta;
 
 /// The result of checking a boot message.
 enum BootCheck {
@@ -199,13 +200,21 @@ impl Mon {
                 return self.pending.clog(ClogLevel::Warn, text);
             }
         }
-        let class = metadata.get("default_device_class").filter(|c| !c.is_empty());
+        // Only a new OSD gets a class that is assumed: for others, it could move data.
+        let is_assumed = !metadata.contains_key("rotational");
+        let is_new = self.state.osdmap.up_from(osd) == 0;
+        let class = metadata.get("default_device_class").filter(|c| !c.is_empty() && (is_new || !is_assumed));
         if self.osd_option(osd, "osd_class_update_on_start") != "false"
             && crush.item_class(osd).is_none()
             && let Some(class) = class
-            && crush.set_device_class(osd, class).is_err()
         {
-            return;
+            if crush.set_device_class(osd, class).is_err() {
+                return;
+            }
+            match is_assumed {
+                true => self.pending.put(Space::Meta, meta::assumed_class(osd), ""),
+                false => self.pending.rm(Space::Meta, meta::assumed_class(osd)),
+            }
         }
         if crush != before {
             self.map().set_crush(&crush);

@@ -266,6 +266,7 @@ impl Cluster {
             ("hostname".to_owned(), "vm".to_owned()),
             ("osd_size".to_owned(), (10u64 << 30).to_string()),
             ("default_device_class".to_owned(), "hdd".to_owned()),
+            ("rotational".to_owned(), "1".to_owned()),
             ("ceph_version".to_owned(), types::version::full()),
         ]);
         m

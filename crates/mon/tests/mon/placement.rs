@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use crush::CrushMap;
+use types::EntityName;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, addr};
 
 fn dump(c: &mut Cluster) -> serde_json::Value {
     c.json(r#"{"prefix":"osd dump","format":"json"}"#)
@@ -47,6 +48,23 @@ fn an_osd_gets_the_device_class_of_its_disk_unless_it_has_one() {
         c.boot(osd);
     }
     assert_eq!((class(&mut c, 0).as_str(), class(&mut c, 1).as_str()), ("hdd", "fast"));
+}
+
+#[test]
+fn an_assumed_class_is_only_given_to_new_osds_and_can_be_replaced() {
+    let mut c = Cluster::with_osds(1);
+    c.ok(r#"{"prefix":"osd crush rm-device-class","ids":["0"]}"#);
+    c.ok(r#"{"prefix":"osd down","ids":["0"]}"#);
+    for osd in 0..2 {
+        let mut m = c.boot_message(osd);
+        m.metadata.remove("rotational");
+        let conn = c.connect(EntityName::osd(osd), &format!("osd.{osd}"), addr(7000 + osd as u16 * 4, 9));
+        c.send(conn, m);
+    }
+    assert_eq!((class(&mut c, 0).as_str(), class(&mut c, 1).as_str()), ("", "hdd"));
+    c.ok(r#"{"prefix":"osd crush set-device-class","class":"ssd","ids":["1"]}"#);
+    let (r, rs, _) = c.run(r#"{"prefix":"osd crush set-device-class","class":"nvme","ids":["1"]}"#);
+    assert_eq!((r, class(&mut c, 1).as_str()), (-16, "ssd"), "{rs}");
 }
 
 #[test]

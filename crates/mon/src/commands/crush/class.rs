@@ -7,7 +7,9 @@ use sorted::SortedSet;
 use types::{OsdId, errno};
 
 use super::{change, join, message};
+use crate::change::Space;
 use crate::commands::{Cmd, CmdResult, Fail, Reply, fail, listed_osd};
+use crate::state::meta;
 
 pub fn create(c: &mut Cmd) -> CmdResult {
     let class = c.arg("class")?;
@@ -85,9 +87,13 @@ pub fn set(c: &mut Cmd) -> CmdResult {
     let class = c.arg("class")?;
     let mut said = String::new();
     let (osds, all) = wanted(c, &mut said)?;
+    let assumed: Vec<OsdId> = osds.iter().copied().filter(|osd| has_assumed_class(c, *osd)).collect();
     let mut updated = SortedSet::new();
     let result = change(c, |crush| {
         for osd in osds {
+            if assumed.contains(&osd) && crush.item_class(osd).is_some() {
+                crush.rm_device_class(osd)?;
+            }
             if crush.set_device_class(osd, &class)? {
                 updated.insert(osd);
                 continue;
@@ -101,9 +107,18 @@ pub fn set(c: &mut Cmd) -> CmdResult {
         Ok::<_, CrushError>(())
     });
     match result {
-        Ok(()) => message(format!("{said}set osd(s) {} to class '{class}'", join(&updated))),
+        Ok(()) => {
+            assumed.into_iter().for_each(|osd| c.mon.pending.rm(Space::Meta, meta::assumed_class(osd)));
+            message(format!("{said}set osd(s) {} to class '{class}'", join(&updated)))
+        }
         Err(Fail(errno, why)) => fail(errno, said + &why),
     }
+}
+
+/// Whether nobody chose the OSD's class, and its disk did not tell. Such a class need not be removed before another is set.
+fn has_assumed_class(c: &Cmd, osd: OsdId) -> bool {
+    let key = meta::assumed_class(osd);
+    c.mon.pending.get(Space::Meta, &key).unwrap_or_else(|| c.mon.state.get(Space::Meta, &key)).is_some()
 }
 
 /// The class that `osd new` has for an OSD, which is not in the CRUSH map yet.
