@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ::rados::{CommandReply, Event, Request, TellTarget};
 use anyhow::{Context, Result, anyhow, bail};
+use auth::CryptoKey;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use types::{PgId, errno};
@@ -56,6 +57,17 @@ impl Options {
         let mut o = Self { connect: Connect::from_env()?, ..Self::default() };
         let mut words = Words::new(&o.connect.given.take_from(args)?);
         while let Some(word) = words.next() {
+            if !o.words.is_empty()
+                && let Some(v) = words.value(&word, &["--key"])?
+            {
+                // Commands such as `config-key get` have an argument of this name. A mistyped secret must not become
+                // one, since errors print arguments.
+                match v.starts_with("AQ") || v.parse::<CryptoKey>().is_ok() {
+                    true => o.connect.keys.key = Some(v.into()),
+                    false => o.words.extend(["--key".to_owned(), v]),
+                }
+                continue;
+            }
             if o.connect.option(&word, &mut words)? {
                 continue;
             }
@@ -412,4 +424,26 @@ fn daemon(o: &Options, name: &str) -> Result<i32> {
         outln!();
     }
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(line: &str) -> Options {
+        Options::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>()).expect("it is complete")
+    }
+
+    #[test]
+    fn named_arguments_of_commands_are_not_taken_for_options() {
+        for line in ["config-key get --key k", "device ls-by-host --host vm1"] {
+            assert_eq!(parsed(line).words.join(" "), line);
+        }
+        for line in
+            ["status --key AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA==", "status --key AQAAAA", "--key mistyped status"]
+        {
+            let o = parsed(line);
+            assert!(o.words == ["status"] && o.connect.keys.key.is_some(), "{line}");
+        }
+    }
 }

@@ -58,7 +58,8 @@ impl Given {
 
 /// The option that a word names, and for a switch the value that the word alone stands for.
 fn find(word: &str) -> Option<(&'static OptionDef, Option<&'static str>)> {
-    let name = word.strip_prefix("--").filter(|_| Connect::setter(word).is_none())?;
+    // `--host` is an argument of commands. The option of that name means nothing to a client.
+    let name = word.strip_prefix("--").filter(|name| *name != "host" && Connect::setter(word).is_none())?;
     if let Some(option) = options::find(name) {
         return Some((option, (option.kind == OptionKind::Bool).then_some("true")));
     }
