@@ -157,8 +157,9 @@ fn initial_conf(
     global("public_addr", "127.0.0.1");
     global("cluster_addr", "127.0.0.1");
     // Without keys between daemons, none can be used at all: OSDs verify clients with what monitors only give to who has
-    // a key.
-    let auth = chosen.get(AUTH_OPTIONS[0]).map_or(AUTH_DEFAULT, String::as_str);
+    // a key. And daemons must not require what their own clients may not use.
+    let of_clients = chosen.get("auth_client_required").filter(|methods| *methods == "none");
+    let auth = chosen.get(AUTH_OPTIONS[0]).or(of_clients).map_or(AUTH_DEFAULT, String::as_str);
     AUTH_OPTIONS.iter().for_each(|option| global(option, auth));
     global("auth_allow_insecure_global_id_reclaim", "false");
     global("osd_crush_chooseleaf_type", "0");
@@ -232,6 +233,7 @@ mod tests {
         };
         assert_eq!(methods(&[]), ["cephx"; 3]);
         assert_eq!(methods(&[("auth_cluster_required", "none")]), ["none"; 3]);
+        assert_eq!(methods(&[("auth_client_required", "none")]), ["none"; 3]);
         assert_eq!(methods(&[("auth_client_required", "cephx, none")]), ["cephx", "cephx", "cephx, none"]);
     }
 
