@@ -2,6 +2,7 @@
 //! what the answers mean. If no monitor answers, the processes of the cluster's folder still say something.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ::explain::{Answers, Asker, Facts, Place, Question, Report, To, explain, explain_image, gather, scrub_list};
@@ -58,8 +59,10 @@ impl ExplainArgs {
 pub fn run(args: &ExplainArgs) -> Result<i32> {
     let what = args.target();
     let what = what.as_deref();
-    if let (Some(image), None, None) = (what.filter(|w| w.contains('/')), &args.from, &args.save) {
-        return explain_one_image(args, image);
+    if let (Some(image), None, None) = (what.filter(|w| w.contains('/')), &args.from, &args.save)
+        && let Some(code) = explain_one_image(args, image)?
+    {
+        return Ok(code);
     }
     let answers = match &args.from {
         Some(file) => {
@@ -92,15 +95,19 @@ fn print(args: &ExplainArgs, report: &Report) -> Result<()> {
     crate::tools::print_bytes(text.as_bytes())
 }
 
-fn explain_one_image(args: &ExplainArgs, image: &str) -> Result<i32> {
+/// Returns the exit code, or `None` if this is the name of a pool, which may contain a slash.
+fn explain_one_image(args: &ExplainArgs, image: &str) -> Result<Option<i32>> {
     let target = connect(&args.cluster)?;
     let place = Place::decode(&target.place());
     let session = target.session.map_err(|error| anyhow!("{error}: `spirula explain` says why"))?;
+    if ::rbd::Pool::open(Arc::new(session.handle()), image, "").is_ok() {
+        return Ok(None);
+    }
     match crate::tools::rbd::explained::facts(&session, image) {
-        Ok(facts) => print(args, &explain_image(&facts).located(&place)).map(|()| 0),
+        Ok(facts) => print(args, &explain_image(&facts).located(&place)).map(|()| Some(0)),
         Err((why, errno)) => {
             crate::complain!("spirula: {why}");
-            Ok(errno)
+            Ok(Some(errno))
         }
     }
 }
