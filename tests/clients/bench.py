@@ -25,6 +25,7 @@ import tempfile
 import time
 import uuid
 
+import bench_disk
 import bench_rbd
 import bench_recovery
 import bench_scrub
@@ -32,9 +33,10 @@ from cluster import ROOT, Clients, Cluster, default_binary, run
 
 HZ = os.sysconf('SC_CLK_TCK')
 POOL = 'bench'
+ALONE = '4 KiB write, one in flight'
 #: (name, rados bench's mode, object size)
-LOADS = (('4 KiB write', 'write', 4096), ('4 KiB random read', 'rand', 4096), ('4 MiB write', 'write', 4 << 20),
-         ('4 MiB read', 'seq', 4 << 20))
+LOADS = (('4 KiB write', 'write', 4096), ('4 KiB random read', 'rand', 4096), (ALONE, 'write', 4096),
+         ('4 MiB write', 'write', 4 << 20), ('4 MiB read', 'seq', 4 << 20))
 
 
 class RealCeph(Clients):
@@ -204,9 +206,9 @@ def grab(pattern, text):
     return float(found.group(1))
 
 
-def one(cluster, mode, size, seconds):
+def one(cluster, mode, size, seconds, in_flight):
     """One run of rados bench."""
-    args = ['-p', POOL, 'bench', seconds, mode, '-t', 16, '--run-name', 'b%d' % size]
+    args = ['-p', POOL, 'bench', seconds, mode, '-t', in_flight, '--run-name', 'b%d' % size]
     if mode == 'write':
         args += ['-b', size, '--no-cleanup']
     subprocess.run(['sync'])
@@ -248,9 +250,9 @@ def measure_load(sides, seconds, reps):
                 cluster.pool(POOL, pgs=32)
                 cluster.wait_clean()
                 for name, mode in ((name, mode) for name, mode, bytes_ in LOADS if bytes_ == size):
-                    r = one(cluster, mode, size, seconds)
+                    r = one(cluster, mode, size, seconds, 1 if name == ALONE else 16)
                     rows[label].setdefault(name, []).append(r)
-                    print('%-5s %d  %-18s %9.0f %s, %6.0f us of OSD CPU an op, client %4.0f us, %s syncs an op, %.1f ms, worst %.0f ms' % (
+                    print('%-5s %d  %-26s %9.0f %s, %6.0f us of OSD CPU an op, client %4.0f us, %s syncs an op, %.1f ms, worst %.0f ms' % (
                         label, rep + 1, name, r['rate'], 'IOPS' if size == 4096 else 'MiB/s', r['cpu'], r['client'],
                         '?' if r['syncs'] is None else '%.2f' % r['syncs'], r['latency'], r['worst']), flush=True)
                 cluster.remove_pool(POOL)
@@ -268,7 +270,7 @@ def median(values):
     return statistics.median(values) if values else None
 
 
-def table(real, ours):
+def table(real, ours, disk):
     """The issue's table, as lines of Markdown."""
     lines = ['| figure | real Ceph | Spirula | ratio | to reach | |', '|---|---:|---:|---:|---|---|']
 
@@ -280,14 +282,20 @@ def table(real, ours):
 
     def get(side, name, key):
         return side[name][key] if side else None
-    targets = {'4 KiB write': (4, 1 / 5), '4 KiB random read': (1.4, 1 / 3), '4 MiB write': (1.5, None), '4 MiB read': (1.2, None)}
+    targets = {'4 KiB write': (6, None), '4 KiB random read': (1.4, 1 / 3), '4 MiB write': (2, None), '4 MiB read': (1.4, None)}
     for name, _, size in LOADS if 'rss' in ours else ():
+        if name == ALONE:
+            r, o = get(real, name, 'latency'), get(ours, name, 'latency')
+            row(name + ': mean latency', r, o, 'ms', '≤ 0.5 ×', r and o <= 0.5 * r)
+            continue
         faster, cheaper = targets[name]
         r, o = get(real, name, 'rate'), get(ours, name, 'rate')
         row(name, r, o, 'IOPS' if size == 4096 else 'MiB/s', '≥ %s ×' % faster, r and o >= faster * r)
         r, o = get(real, name, 'cpu'), get(ours, name, 'cpu')
-        want = '≤ 1/%d' % round(1 / cheaper) if cheaper else ''
-        row(name + ': OSD CPU an op', r, o, 'µs', want, o <= cheaper * r if r and cheaper else None)
+        want, met = '≤ 1/%d' % round(1 / cheaper) if cheaper else '', o <= cheaper * r if r and cheaper else None
+        if name == '4 KiB write':
+            want, met = '≤ 120 µs', o <= 120
+        row(name + ': OSD CPU an op', r, o, 'µs', want, met)
         row(name + ': client CPU an op', get(real, name, 'client'), get(ours, name, 'client'), 'µs', '', None)
         row(name + ': mean latency', get(real, name, 'latency'), get(ours, name, 'latency'), 'ms', '', None)
         row(name + ': worst latency', get(real, name, 'worst'), get(ours, name, 'worst'), 'ms', '', None)
@@ -299,6 +307,8 @@ def table(real, ours):
     for image_row in bench_rbd.ROWS if 'images' in ours else ():
         r, o = get(real, 'images', image_row.name), get(ours, 'images', image_row.name)
         row(image_row.name, r, o, image_row.unit, image_row.target, image_row.is_met(r, o))
+    if disk:
+        row(bench_disk.ROW, disk, disk, 'MiB/s', '', None)
     if 'recovery' in ours:
         for name, _, _, _, faster in bench_recovery.ROWS:
             r, o = get(real, 'recovery', name), get(ours, 'recovery', name)
@@ -349,10 +359,11 @@ def main():
             for label in sides if kind in kinds else ():
                 with made(label, kind) as cluster:
                     figures[label][kind] = rows.measure(cluster, label)
+        disk = bench_disk.write_limit(folder) if {'load', 'images'} & set(kinds) and shutil.which('fio') else None
     real, ours = figures.get('real'), figures.get('ours')
     if not ours:
         return 0
-    lines = table(real, ours)
+    lines = table(real, ours, disk)
     print('\n'.join(lines))
     commit = run(['git', '-C', ROOT, 'rev-parse', '--short=12', 'HEAD']).text.strip() or 'unknown'
     if a.write:
