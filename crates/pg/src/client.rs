@@ -623,11 +623,13 @@ impl Primary {
         pg.waiting.hold_for_room(op);
     }
 
-    /// A watch whose client was silent for too long goes from the object's info; one that cannot be
-    /// written now keeps its place until the next look.
-    fn remove_watch(&mut self, pg: &mut PgCopy, env: &mut Env, expired: Expired) {
-        if !self.change_watchers(pg, env, &expired.soid.head(), |op_env| ops::remove_watch(op_env, &expired)) {
-            pg.watches.retry_expiry(env.now, &expired);
+    /// Removes watches from their objects' infos; those that cannot be written now are tried again. One write for each
+    /// object, since each write has all its watchers.
+    fn remove_watches(&mut self, pg: &mut PgCopy, env: &mut Env, expired: &[Expired]) {
+        for expired in expired.chunk_by(|a, b| a.soid == b.soid) {
+            if !self.change_watchers(pg, env, &expired[0].soid.head(), |op_env| ops::remove_watches(op_env, expired)) {
+                expired.iter().for_each(|watch| pg.watches.retry_expiry(env.now, watch));
+            }
         }
     }
 
@@ -676,12 +678,10 @@ impl Primary {
         let mut sends = Vec::new();
         let expired = pg.watches.expire(env.now, &mut sends);
         send_to_clients(env, sends);
-        for watch in expired {
-            self.remove_watch(pg, env, watch);
-        }
-        for update in pg.watches.silence_updates(env.now) {
-            if !self.change_watchers(pg, env, &update.soid.head(), |op_env| ops::record_silence(op_env, &update)) {
-                pg.watches.retry_update(env.now, &update);
+        self.remove_watches(pg, env, &expired);
+        for updates in pg.watches.silence_updates(env.now).chunk_by(|a, b| a.soid == b.soid) {
+            if !self.change_watchers(pg, env, &updates[0].soid.head(), |op_env| ops::record_silence(op_env, updates)) {
+                updates.iter().for_each(|update| pg.watches.retry_update(env.now, update));
             }
         }
     }
@@ -689,9 +689,8 @@ impl Primary {
     /// Clients that the map shuts out watch no more.
     pub(crate) fn drop_shut_out_watches(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let map = pg.map.clone();
-        for watch in pg.watches.expire_blocklisted(|addr| map.is_blocklisted(addr)) {
-            self.remove_watch(pg, env, watch);
-        }
+        let expired = pg.watches.expire_blocklisted(|addr| map.is_blocklisted(addr));
+        self.remove_watches(pg, env, &expired);
     }
 
     pub(crate) fn requeue_for_lock(&mut self, pg: &mut PgCopy, head: &HObject) {

@@ -45,7 +45,7 @@ pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub use precheck::execute;
 pub use scrub_writes::{record_chosen, record_digests, record_snapset};
 pub use trim::{TrimError, trim_clone};
-pub use watch::{record_silence, remove_watch};
+pub use watch::{record_silence, remove_watches};
 
 /// The state of the PG and the request that ops depend on.
 pub struct OpEnv<'a> {

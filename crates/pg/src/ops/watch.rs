@@ -99,41 +99,53 @@ impl Exec<'_, '_> {
     }
 }
 
-/// Removes a watch that has expired from its object's info. `None` if it has been removed already. The object must be
-/// writable (Ceph: `handle_watch_timeout`).
-pub fn remove_watch(env: &mut OpEnv, expired: &Expired) -> Option<Box<WriteSet>> {
-    let mut set = change_watchers(env, &expired.soid, |watchers| watchers.remove(&expired.watch).map(|_| ()))?;
+/// Removes watches of one object that have expired from its info. `None` if they have been removed already. The object must
+/// be writable (Ceph: `handle_watch_timeout`).
+pub fn remove_watches(env: &mut OpEnv, expired: &[Expired]) -> Option<Box<WriteSet>> {
+    let first = expired.first()?;
+    let mut list = Vec::new();
+    let mut set = change_watchers(env, &first.soid, |watchers| {
+        let removed = expired.iter().filter(|e| watchers.remove(&e.watch).is_some());
+        list.extend(removed.map(|e| Effect::Disconnect { watch: e.watch, tell: true }));
+        !list.is_empty()
+    })?;
     set.effects = Some(Box::new(Effects {
-        soid: expired.soid.clone(),
+        soid: first.soid.clone(),
         conn: env.conn,
-        entity: expired.watch.1,
+        entity: first.watch.1,
         user_version: set.contexts[0].obs.oi.user_version,
-        list: vec![Effect::Disconnect { watch: expired.watch, tell: true }],
+        list,
     }));
     Some(set)
 }
 
-/// Records in an object's info how long a watcher has been silent. `None` if nothing changes. The object must be
+/// Records in one object's info how long watchers have been silent. `None` if nothing changes. The object must be
 /// writable.
-pub fn record_silence(env: &mut OpEnv, update: &SilenceUpdate) -> Option<Box<WriteSet>> {
-    change_watchers(env, &update.soid, |watchers| {
-        let info = watchers.get_mut(&update.watch).filter(|info| info.silence != update.silence)?;
-        info.silence = update.silence;
-        Some(())
+pub fn record_silence(env: &mut OpEnv, updates: &[SilenceUpdate]) -> Option<Box<WriteSet>> {
+    change_watchers(env, &updates.first()?.soid, |watchers| {
+        let mut changed = false;
+        for update in updates {
+            if let Some(info) = watchers.get_mut(&update.watch) {
+                changed |= std::mem::replace(&mut info.silence, update.silence) != update.silence;
+            }
+        }
+        changed
     })
 }
 
-/// Changes the watchers in an object's info. `None` if `change` returns `None`.
+/// Changes the watchers in an object's info. `None` if `change` returns `false`.
 fn change_watchers(
     env: &mut OpEnv,
     soid: &HObject,
-    change: impl FnOnce(&mut SortedMap<WatchKey, WatchInfo>) -> Option<()>,
+    change: impl FnOnce(&mut SortedMap<WatchKey, WatchInfo>) -> bool,
 ) -> Option<Box<WriteSet>> {
     let (coll, version) = (env.coll(), env.next_version);
     let context = env.contexts.load(env.store, coll, soid).ok()?;
     let before = context.obs.oi.version;
     let mut after = ObjectContext { obs: ObjectState { ..context.obs.clone() }, ssc: context.ssc.clone() };
-    change(&mut after.obs.oi.watchers)?;
+    if !change(&mut after.obs.oi.watchers) {
+        return None;
+    }
     (after.obs.oi.prior_version, after.obs.oi.version) = (before, version);
     debug_assert!(after.obs.exists && !after.obs.oi.test_flag(object_flag::LOST));
     let mut txn = Transaction::new();

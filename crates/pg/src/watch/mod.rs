@@ -84,7 +84,7 @@ pub enum Effect {
 /// A message to a client.
 pub type Send = (ConnId, Message);
 
-/// A watch that has expired, to be removed from the object's info with [`crate::ops::remove_watch`].
+/// A watch that has expired, to be removed from the object's info with [`crate::ops::remove_watches`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expired {
     pub soid: HObject,

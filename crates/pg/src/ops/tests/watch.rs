@@ -51,7 +51,7 @@ impl Rig {
             self.now.wall.sec += 1;
             for update in self.watches.silence_updates(self.now) {
                 let peer = self.peer();
-                let set = crate::ops::record_silence(&mut self.env(&peer, &[]), &update).expect("something new");
+                let set = crate::ops::record_silence(&mut self.env(&peer, &[]), &[update]).expect("something new");
                 self.submit(*set);
             }
         }
@@ -162,13 +162,26 @@ fn a_watch_without_pings_expires() {
     let expired = r.expired();
     assert_eq!(expired.len(), 1);
     let peer = r.peer();
-    let set = crate::ops::remove_watch(&mut r.env(&peer, &[]), &expired[0]).expect("there is such a watch");
+    let set = crate::ops::remove_watches(&mut r.env(&peer, &[]), &expired).expect("there is such a watch");
     assert!(r.submit(*set).is_none());
     assert_eq!(r.take_sent()[0].1.opcode, watch_event::DISCONNECT);
     assert_eq!(r.run("o", vec![watch(10, watch_op::PING)]), -ENOTCONN);
     assert_eq!(r.run("o", vec![watch(10, watch_op::RECONNECT)]), -ENOTCONN);
     let peer = r.peer();
-    assert!(crate::ops::remove_watch(&mut r.env(&peer, &[]), &expired[0]).is_none());
+    assert!(crate::ops::remove_watches(&mut r.env(&peer, &[]), &expired).is_none());
+}
+
+#[test]
+fn watches_that_expire_together_are_removed_by_one_write() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("")]), 0);
+    assert_eq!(r.run("o", (0..50).map(|cookie| watch(cookie, watch_op::WATCH)).collect()), 0);
+    r.now.mono += Duration::from_secs(31);
+    let (expired, peer) = (r.expired(), r.peer());
+    let set = crate::ops::remove_watches(&mut r.env(&peer, &[]), &expired).expect("there are such watches");
+    assert!(set.contexts[0].obs.oi.watchers.is_empty());
+    assert!(r.submit(*set).is_none());
+    assert_eq!(r.take_sent().len(), 50);
 }
 
 #[test]
