@@ -229,6 +229,9 @@ pub struct PgConfig {
     /// After how many epochs without another change the PG stores its map epoch.
     pub epoch_persisted_max_stale: u32,
     pub max_object_size: u64,
+    /// Not options; tests lower them.
+    pub request_bytes_max: u64,
+    pub attrs_bytes_max: u64,
     pub max_write_size: u64,
     pub max_attr_size: u64,
     pub max_attr_name_len: u64,
@@ -291,6 +294,8 @@ impl PgConfig {
             force_auth_primary_missing_objects: c.u64("osd_force_auth_primary_missing_objects"),
             epoch_persisted_max_stale: c.u64("osd_pg_epoch_persisted_max_stale") as u32,
             max_object_size: c.u64("osd_max_object_size").min(os::OBJECT_SIZE_MAX),
+            request_bytes_max: crate::ops::limits::REQUEST_BYTES_MAX,
+            attrs_bytes_max: crate::ops::limits::ATTRS_BYTES_MAX,
             max_write_size: c.u64("osd_max_write_size") << 20,
             max_attr_size: c.u64("osd_max_attr_size"),
             max_attr_name_len: c.u64("osd_max_attr_name_len"),

@@ -26,7 +26,8 @@ pub struct Access {
 
 impl Access {
     /// # Errors
-    /// The errno for the reply if an object class or method does not exist, or if the vector does nothing.
+    /// The errno for the reply if an object class or method does not exist, or if the vector does nothing, or
+    /// copies twice.
     pub fn of(msg: &MOSDOp) -> Result<Self, Errno> {
         if msg.has_flag(osd_flag::PARALLELEXEC) {
             return Err(EINVAL);
@@ -68,6 +69,8 @@ impl Access {
             }
             // The effect of a watch depends on the existing ones.
             OpArgs::Watch { .. } => self.read = true,
+            // An op keeps one fetched object, so two sources would replace each other for ever.
+            OpArgs::CopyFrom { .. } if self.copies => return Err(EINVAL),
             OpArgs::CopyFrom { .. } => self.copies = true,
             _ => (),
         }

@@ -24,17 +24,17 @@ impl Exec<'_, '_> {
             return Ok(Some(Bytes::new()));
         }
         self.check_stored()?;
+        self.data_bytes += len;
         let is_this = |(r, _): &&(ReadRange, Bytes)| r.off == off && r.len == len && r.soid == self.goid.hobj;
         if let Some((_, data)) = self.env.prefetched.iter().find(is_this) {
-            return self.check_length(off, len, data.clone()).map(Some);
+            return self.check_length(off, len, data.len() as u64).map(|()| Some(data.clone()));
         }
         if len <= SYNC_READ_MAX
             && let Some(read) = self.env.store.try_read(self.coll(), &self.goid, off, len)
         {
-            let data = read.map_err(|e| self.damaged(e))?;
-            return self.check_length(off, len, data.unwrap_or_default()).map(Some);
+            let data = read.map_err(|e| self.damaged(e))?.unwrap_or_default();
+            return self.check_length(off, len, data.len() as u64).map(|()| Some(data));
         }
-        self.data_bytes += len;
         self.wanted.push(ReadRange { soid: self.goid.hobj.clone(), off, len });
         Ok(None)
     }
@@ -45,13 +45,13 @@ impl Exec<'_, '_> {
     }
 
     /// Detects an object that is shorter on disk than its info says, or gone.
-    fn check_length(&self, off: u64, len: u64, data: Bytes) -> Step<Bytes> {
+    fn check_length(&self, off: u64, len: u64, found: u64) -> Step {
         let had = self.before.oi.size.saturating_sub(off).min(len);
-        if (data.len() as u64) < had {
-            let why = format!("only {} of {had} bytes at offset {off} exist", data.len());
+        if found < had {
+            let why = format!("only {found} of {had} bytes at offset {off} exist");
             return Err(Stop::Blocked(Blocked::Damaged { soid: self.soid().clone(), why }));
         }
-        Ok(data)
+        Ok(())
     }
 
     /// Like [`Self::bytes`], for an op that cannot continue without the data.
@@ -96,7 +96,14 @@ impl Exec<'_, '_> {
         if len == 0 {
             return Ok(Vec::new());
         }
-        self.env.store.extents(self.coll(), &self.goid, offset, len).map_err(|e| self.damaged(e))
+        let (store, coll) = (self.env.store, self.coll());
+        let extents = store.extents(coll, &self.goid, offset, len).map_err(|e| self.damaged(e))?;
+        // What the disk has lost at the end must not pass for a hole.
+        if extents.last().is_none_or(|(off, n)| off + n < offset + len) {
+            let stored = store.stat(coll, &self.goid).map_err(|e| self.damaged(e))?.map_or(0, |stat| stat.size);
+            self.check_length(offset, len, stored.saturating_sub(offset))?;
+        }
+        Ok(extents)
     }
 
     /// `MAPEXT`: the extents that have data.

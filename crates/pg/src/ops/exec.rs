@@ -9,7 +9,7 @@ use cls::Errno;
 use denc::{ByteStr, Decode, Decoder, Encoder};
 use messages::{MOSDOp, OpResult};
 use os::{Coll, ReadError, Transaction, TxOp};
-use types::errno::{EAGAIN, ECANCELED, EINVAL, EMSGSIZE, ENOENT, EOPNOTSUPP, EOVERFLOW, ERANGE};
+use types::errno::{EAGAIN, ECANCELED, EINVAL, ENOENT, EOPNOTSUPP, EOVERFLOW, ERANGE};
 use types::osd_op::{OpArgs, OsdOp, op, op_flag};
 use types::{
     GHObject, HObject, IntervalSet, ObjectCleanRegions, ObjectStatSum, OsdReqId, SnapContext, SnapSet, UTime, Version,
@@ -17,6 +17,7 @@ use types::{
 };
 
 use super::access::{Access, Call};
+use super::limits::written_bytes;
 use super::{Blocked, OpEnv, ReadRange};
 use crate::object::ObjectState;
 use crate::watch::Effect;
@@ -80,7 +81,7 @@ pub(super) struct Exec<'a, 'e> {
     pub effects: Vec<Effect>,
     /// Large reads that must be done before the vector can finish.
     pub wanted: Vec<ReadRange>,
-    /// The bytes that the ops so far write, return, or wait for.
+    /// The bytes that the ops so far have read or written.
     pub data_bytes: u64,
 }
 
@@ -131,17 +132,8 @@ impl<'a, 'e> Exec<'a, 'e> {
 
     pub fn push(&mut self, op: TxOp) {
         self.modify = true;
-        if let TxOp::Write { data, .. } = &op {
-            self.data_bytes += data.len() as u64;
-        }
+        self.data_bytes += written_bytes(&op);
         self.txn.push(op);
-    }
-
-    /// A short vector can read or write a whole object thousands of times. Unlike Ceph, this refuses one that needs more
-    /// memory than the largest write, and twice the largest object.
-    fn check_data_bytes(&self) -> Step {
-        let max = self.env.cfg.max_write_size + 2 * self.env.cfg.max_object_size;
-        if self.data_bytes <= max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
     }
 
     /// Creates the object unless it exists. The transaction needs no operation for that: writing the object's info
@@ -173,9 +165,10 @@ impl<'a, 'e> Exec<'a, 'e> {
         let msg = self.msg;
         let mut result = 0;
         for (op, out) in msg.ops.iter().zip(results) {
+            self.check_request_bytes()?;
+            let before = self.data_bytes;
             let outcome = self.run_op(op, out);
-            self.data_bytes += out.outdata.len() as u64;
-            self.check_data_bytes()?;
+            self.data_bytes = self.data_bytes.max(before + out.outdata.len() as u64);
             result = match outcome {
                 Ok(value) => value.unwrap_or(result),
                 Err(Stop::Errno(errno)) => -errno,
@@ -193,10 +186,14 @@ impl<'a, 'e> Exec<'a, 'e> {
                 }
             }
         }
-        if self.wanted.is_empty() {
-            return Ok(result);
+        if !self.wanted.is_empty() {
+            return Err(Stop::Blocked(Blocked::Read(std::mem::take(&mut self.wanted))));
         }
-        Err(Stop::Blocked(Blocked::Read(std::mem::take(&mut self.wanted))))
+        if self.modify {
+            self.check_request_bytes()?;
+            self.check_attrs_bytes()?;
+        }
+        Ok(result)
     }
 
     /// Runs one op. `None` keeps the result of the preceding op, as Ceph does.

@@ -93,6 +93,17 @@ impl Exec<'_, '_> {
         outcome
     }
 
+    /// The results of the ops, to be stored in the log for resends. Only a vector that changes nothing can have data above
+    /// the limit here, which a resend then lacks.
+    fn op_returns(&self, reply: &MOSDOpReply) -> Vec<OpReturn> {
+        if !self.access.returnvec {
+            return Vec::new();
+        }
+        let kept =
+            |data: &[u8]| if data.len() <= self.env.cfg.max_write_op_reply_len { data.to_vec() } else { Vec::new() };
+        reply.ops.iter().map(|o| OpReturn { rval: o.rval, data: kept(&o.outdata) }).collect()
+    }
+
     /// A read, or a write without effect.
     fn nothing_changed(self, mut reply: Box<MOSDOpReply>, result: i32) -> Executed {
         reply.result = result;
@@ -103,7 +114,7 @@ impl Exec<'_, '_> {
             return Executed::Reply { reply, effects, read };
         }
         reply.set_reply_versions(self.env.next_version, self.obs.oi.user_version);
-        let op_returns = op_returns(&reply, self.access.returnvec);
+        let op_returns = self.op_returns(&reply);
         let stats = self.stats.clone();
         let entry = error_entry(self.env, self.goid.hobj.clone(), -result, op_returns);
         let effects = effects.map(|e| *e);
@@ -125,7 +136,7 @@ impl Exec<'_, '_> {
         if !self.access.write {
             return Executed::Reply { reply, effects: None, read: Volume::default() };
         }
-        let op_returns = op_returns(&reply, self.access.returnvec);
+        let op_returns = self.op_returns(&reply);
         let entry = error_entry(self.env, self.goid.hobj.clone(), errno, op_returns);
         log_only(entry, reply, None, ObjectStatSum::default())
     }
@@ -169,7 +180,7 @@ impl Exec<'_, '_> {
         let effects = self.effects_of(user_version);
         let (extra_reqids, extra_reqid_return_codes) =
             self.copied.take().map(|c| (c.reqids, c.reqid_return_codes)).unwrap_or_default();
-        let op_returns = op_returns(&reply, self.access.returnvec);
+        let op_returns = self.op_returns(&reply);
         let rare = RareOfEntry { extra_reqids, extra_reqid_return_codes, op_returns, ..RareOfEntry::default() };
         log.push(LogEntry {
             op,
@@ -227,14 +238,6 @@ impl Exec<'_, '_> {
 fn moves_image_to_trash(msg: &MOSDOp) -> bool {
     msg.has_flag(osd_flag::FULL_TRY)
         && calls(msg).any(|call| call.class.name == "rbd" && call.method.name == "trash_add")
-}
-
-/// The results of the ops, to be stored in the log for resends.
-fn op_returns(reply: &MOSDOpReply, wanted: bool) -> Vec<OpReturn> {
-    if !wanted {
-        return Vec::new();
-    }
-    reply.ops.iter().map(|o| OpReturn { rval: o.rval, data: o.outdata.to_vec() }).collect()
 }
 
 fn error_entry(env: &OpEnv, soid: HObject, errno: Errno, op_returns: Vec<OpReturn>) -> LogEntry {

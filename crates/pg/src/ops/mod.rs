@@ -29,6 +29,7 @@ mod copy;
 mod data;
 mod exec;
 mod finish;
+pub(crate) mod limits;
 mod list;
 mod omap;
 mod precheck;

@@ -19,6 +19,10 @@ use types::{GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet,
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::object::{OI_ATTR, SS_ATTR};
+use crate::ops::limits::pairs_bytes;
+
+/// After more attributes than this, the omap begins in the next piece.
+const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
 
 /// The bits of a push's number that tell it from others; those above have the number of the sender's last write.
 pub(super) const COUNTER_BITS: u32 = 16;
@@ -164,7 +168,9 @@ impl PgCopy {
             push.attrset = env.store.attrs(coll, &oid)?.unwrap_or_default();
             push.omap_header = env.store.omap_header(coll, &oid)?;
         }
-        if !before.omap_complete {
+        // Large attributes and a large omap value would not fit into one message.
+        let is_full = pairs_bytes(&push.attrset) + push.omap_header.len() as u64 > ATTRS_WITH_OMAP_MAX;
+        if !before.omap_complete && !is_full {
             self.add_omap(env, &oid, &mut push.omap_entries, &mut after)?;
         }
         let (off, len) = piece.range(env.cfg.recovery_max_chunk);

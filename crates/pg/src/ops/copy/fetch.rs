@@ -5,13 +5,14 @@ use cls::Errno;
 use denc::{ByteStr, from_bytes, to_bytes};
 use messages::{MOSDOp, MOSDOpReply};
 use sorted::SortedMap;
-use types::errno::{EINVAL, EIO};
+use types::errno::{EINVAL, EIO, EMSGSIZE};
 use types::osd_op::copy_from_flag;
 use types::{Epoch, HObject, OpArgs, OsdOp, SNAP_HEAD, SpgId, UTime, op, osd_flag};
 
 use super::piece::{Cursor, Piece};
 use super::{Copied, CopyData, RemoteCopy};
 use crate::injected_bugs::{self, Bug};
+use crate::ops::limits::REQUEST_BYTES_MAX;
 
 /// A source that is being fetched.
 #[derive(Debug, Clone)]
@@ -25,13 +26,15 @@ pub struct Fetch {
     state: Option<(UTime, u64, Option<u32>, Option<u32>)>,
     got: CopyData,
     data: BytesMut,
+    /// The size of the pieces so far.
+    bytes: u64,
 }
 
 impl Fetch {
     /// Fetches the source in pieces of about `chunk` bytes.
     pub fn new(source: RemoteCopy, chunk: u64) -> Self {
         let got = CopyData { user_version: source.version, ..CopyData::default() };
-        Self { source, chunk, cursor: Cursor::default(), state: None, got, data: BytesMut::new() }
+        Self { source, chunk, cursor: Cursor::default(), state: None, got, data: BytesMut::new(), bytes: 0 }
     }
 
     pub fn source(&self) -> &RemoteCopy {
@@ -102,6 +105,10 @@ impl Fetch {
             return if is_replaced { self.start_again() } else { Err(-reply.result) };
         }
         let raw = reply.ops.last().ok_or(EIO)?.outdata.clone();
+        self.bytes += raw.len() as u64;
+        if self.bytes > REQUEST_BYTES_MAX {
+            return Err(EMSGSIZE);
+        }
         let piece: Piece = from_bytes(raw).map_err(|_| EIO)?;
         let progress = piece.cursor != self.cursor;
         if !progress && !piece.cursor.is_complete() {

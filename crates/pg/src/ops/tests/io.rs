@@ -137,25 +137,14 @@ fn a_write_overtaken_by_a_truncation_stays_within_the_new_size() {
 }
 
 #[test]
-fn no_setting_allows_objects_that_stores_refuse() {
-    let mut config = Config::daemon();
-    config.set("osd_max_object_size", "8G", types::options::Source::Mon).expect("a size");
-    let mut r = Rig { cfg: PgConfig::new(&config, 1), ..Rig::new() };
-    assert_eq!(r.run("o", vec![write(5 << 30, "x")]), -EFBIG);
-}
-
-#[test]
-fn a_short_request_cannot_take_any_amount_of_memory() {
+fn a_sparse_read_does_not_take_lost_data_for_a_hole() {
     let mut r = Rig::new();
-    (r.cfg.max_object_size, r.cfg.max_write_size) = (1 << 20, 1 << 10);
-    let fill = OsdOp::new(op::WRITESAME, OpArgs::WriteSame { offset: 0, length: 1 << 20, data_length: 4 }, "same");
-    assert_eq!(r.run("o", vec![fill.clone(); 100]), -EMSGSIZE);
-    assert_eq!(r.run("o", vec![fill; 2]), 0);
-    for len in [1 << 20, 32 << 10] {
-        assert_eq!(r.run("o", vec![read(0, len); 100]), -EMSGSIZE);
-        assert_eq!(r.run("o", vec![read(0, len); 2]), 0);
-    }
-    assert_eq!(r.bulk_reads.len(), 2, "nothing is read for a request that is refused");
+    assert_eq!(r.run("o", vec![write_full("abcdef")]), 0);
+    let soid = r.log[0].soid.clone();
+    let cut = TxOp::Truncate { coll: Coll::Pg(r.msg.pgid), oid: soid.clone().into(), size: 2 };
+    r.store.apply(&Transaction { ops: vec![cut] }).expect("it exists");
+    let msg = MOSDOp { hobj: soid, ops: vec![OsdOp::extent(op::SPARSE_READ, 0, 6, "")], ..r.msg.clone() };
+    assert!(matches!(r.execute(&msg, &[], None), Executed::Blocked(Blocked::Damaged { .. })));
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod compound;
 mod copy;
 mod families;
 mod io;
+mod limits;
 mod listing;
 mod omap;
 mod random;

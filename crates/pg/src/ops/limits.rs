@@ -1,0 +1,63 @@
+//! Limits that Ceph does not have. Without them, a short request could take all memory of an OSD, or leave something that no
+//! message between OSDs can carry. The receiver would refuse such a message each time it is sent.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use denc::ByteStr;
+use os::TxOp;
+use types::errno::{EFBIG, EMSGSIZE};
+
+use super::exec::{Exec, Step, Stop};
+
+/// What the ops of a request may read and write in all. A message has at most 512 MiB of data.
+pub const REQUEST_BYTES_MAX: u64 = 480 << 20;
+/// An object's attributes and omap header together. Recovery sends them in the front of one message, which has at most
+/// 128 MiB.
+pub const ATTRS_BYTES_MAX: u64 = 100 << 20;
+
+/// The encoded size of keys and values.
+pub(crate) fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a ByteStr, &'a Bytes)>) -> u64 {
+    pairs.into_iter().map(|(key, value)| (key.len() + value.len() + 8) as u64).sum()
+}
+
+/// The size of what an operation stores.
+pub(super) fn written_bytes(op: &TxOp) -> u64 {
+    match op {
+        TxOp::Write { data, .. } | TxOp::OmapSetHeader { header: data, .. } => data.len() as u64,
+        TxOp::SetAttrs { attrs: pairs, .. } | TxOp::OmapSet { keys: pairs, .. } => pairs_bytes(pairs),
+        _ => 0,
+    }
+}
+
+impl Exec<'_, '_> {
+    /// Checked before each op, so a single read is never refused, and before a write is submitted.
+    pub fn check_request_bytes(&self) -> Step {
+        if self.data_bytes <= self.env.cfg.request_bytes_max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
+    }
+
+    /// Checks the size that attributes and omap header have after a vector that sets any.
+    pub fn check_attrs_bytes(&self) -> Step {
+        if !self.txn.ops.iter().any(|op| matches!(op, TxOp::SetAttrs { .. } | TxOp::OmapSetHeader { .. })) {
+            return Ok(());
+        }
+        let (mut attrs, mut header) = (BTreeMap::new(), 0);
+        if self.before.exists {
+            let (store, coll) = (self.env.store, self.coll());
+            attrs.extend(store.attrs(coll, &self.goid).map_err(|e| self.damaged(e))?.unwrap_or_default());
+            header = store.omap_header(coll, &self.goid).map_err(|e| self.damaged(e))?.len();
+        }
+        for op in &self.txn.ops {
+            match op {
+                TxOp::SetAttrs { attrs: set, .. } => attrs.extend(set.clone()),
+                TxOp::RmAttr { name, .. } => _ = attrs.remove(name),
+                TxOp::OmapSetHeader { header: set, .. } => header = set.len(),
+                TxOp::OmapClear { .. } => header = 0,
+                TxOp::Remove { .. } => (attrs, header) = (BTreeMap::new(), 0),
+                _ => (),
+            }
+        }
+        let bytes = pairs_bytes(&attrs) + header as u64;
+        if bytes <= self.env.cfg.attrs_bytes_max { Ok(()) } else { Err(EFBIG.into()) }
+    }
+}

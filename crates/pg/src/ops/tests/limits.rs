@@ -1,0 +1,70 @@
+//! Requests that would take too much memory, or leave what cannot be replicated.
+
+use types::errno::{EEXIST, EFBIG, EINVAL, EMSGSIZE};
+use types::{op_flag, osd_flag};
+
+use super::*;
+
+fn fill(length: u64) -> OsdOp {
+    OsdOp::new(op::WRITESAME, OpArgs::WriteSame { offset: 0, length, data_length: 4 }, "same")
+}
+
+#[test]
+fn no_setting_allows_objects_that_stores_refuse() {
+    let mut config = Config::daemon();
+    config.set("osd_max_object_size", "8G", types::options::Source::Mon).expect("a size");
+    let mut r = Rig { cfg: PgConfig::new(&config, 1), ..Rig::new() };
+    assert_eq!(r.run("o", vec![write(5 << 30, "x")]), -EFBIG);
+}
+
+#[test]
+fn a_short_request_cannot_take_any_amount_of_memory() {
+    let mut r = Rig::new();
+    r.cfg.request_bytes_max = 2 << 20;
+    assert_eq!(r.run("o", vec![fill(3 << 20)]), -EMSGSIZE);
+    assert_eq!(r.run("o", vec![fill(1 << 20); 100]), -EMSGSIZE);
+    assert_eq!(r.run("o", vec![fill(1 << 20); 2]), 0);
+    for len in [1 << 20, 32 << 10] {
+        assert_eq!(r.run("o", vec![read(0, len); 100]), -EMSGSIZE);
+        assert_eq!(r.run("o", vec![read(0, len); 2]), 0);
+    }
+    assert_eq!(r.bulk_reads.len(), 2, "nothing is read for a request that is refused");
+    let args = OpArgs::Checksum { offset: 0, length: 0, chunk_size: 0, kind: types::osd_op::checksum_type::CRC32C };
+    assert_eq!(r.run("o", vec![OsdOp::new(op::CHECKSUM, args, "init"); 100]), -EMSGSIZE);
+    r.cfg.request_bytes_max = 10;
+    assert_eq!(r.data("o").len(), 1 << 20, "a single read is never refused");
+    assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[("key", "value")]))]), -EMSGSIZE);
+}
+
+#[test]
+fn attributes_and_omap_header_have_a_limit_together() {
+    let mut r = Rig::new();
+    r.cfg.attrs_bytes_max = 3000;
+    let set = |name| xattr(op::SETXATTR, name, &[7; 1000]);
+    assert_eq!(r.run("o", vec![set("a"), set("b"), set("c")]), -EFBIG);
+    for name in ["a", "b", "b"] {
+        assert_eq!(r.run("o", vec![set(name)]), 0);
+    }
+    assert_eq!(r.run("o", vec![set("c")]), -EFBIG);
+    assert_eq!(r.run("o", vec![OsdOp::new(op::OMAPSETHEADER, OpArgs::default(), vec![7; 1000])]), -EFBIG);
+    assert_eq!(r.run("o", vec![xattr(op::RMXATTR, "a", b""), set("c")]), 0);
+}
+
+#[test]
+fn the_log_does_not_keep_what_a_failed_write_has_read() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![fill(4000)]), 0);
+    r.msg.flags = osd_flag::RETURNVEC;
+    assert_eq!(r.run("o", vec![read(0, 0), with_flags(plain(op::CREATE), op_flag::EXCL)]), -EEXIST);
+    let entry = r.log.last().expect("the failure");
+    assert!(denc::to_bytes(entry, types::features::ALL).len() < 1000);
+}
+
+#[test]
+fn a_request_copies_only_once() {
+    let args = OpArgs::CopyFrom { snapid: SNAP_HEAD, src_version: 0, flags: 0, src_fadvise_flags: 0 };
+    let locator = types::ObjectLocator { pool: POOL, ..Default::default() };
+    let from = |name: &str| OsdOp::new(op::COPY_FROM, args, denc::to_bytes(&(ByteStr::from(name), locator.clone()), 0));
+    let msg = MOSDOp { ops: vec![from("a"), from("b")], ..MOSDOp::default() };
+    assert_eq!(Access::of(&msg), Err(EINVAL));
+}
