@@ -91,7 +91,8 @@ impl Primary {
     /// Our copy cannot be read. Treats it as missing if another member should have a good one; false if there is none.
     /// If nothing here tells its version any more, that is 0, and the version that the others have will do.
     pub(crate) fn lose_unreadable_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
-        let version = pg.expected_version(env, soid).unwrap_or_default();
+        let needed = self.missing_loc.needs(soid).map(|item| item.need);
+        let version = pg.expected_version(env, soid).max(needed).unwrap_or_default();
         let sources = self.others_with(pg, soid);
         if sources.is_empty() {
             return false;

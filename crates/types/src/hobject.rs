@@ -118,6 +118,8 @@ impl Ord for HObject {
                 }
             })
             .then_with(|| self.snap.cmp(&o.snap))
+            // A locator key that equals the name makes another object, which stores list after the one without.
+            .then_with(|| self.key.len().cmp(&o.key.len()))
     }
 }
 

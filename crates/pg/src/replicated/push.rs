@@ -116,6 +116,11 @@ impl Primary {
             return Pushes::Unreadable;
         }
         let Some(info) = pg.push_info(env, soid) else { return Pushes::Unreadable };
+        // A copy that has missed a write would be pushed again and again.
+        let needs = |osd: &OsdId| self.peers.missing.get(osd).and_then(|m| m.get(soid)).map(|item| item.need);
+        if replicas.iter().filter_map(needs).any(|need| need > info.version) && !self.scrub.repairs.is_repairing(soid) {
+            return Pushes::Unreadable;
+        }
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let family = pg.family(env, soid);
         let all: SortedMap<OsdId, Transfer> = replicas

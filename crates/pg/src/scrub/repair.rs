@@ -143,7 +143,8 @@ impl Primary {
             }
         } else if !repair.copies.is_delete {
             let bad = repair.copies.bad.clone();
-            if self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) {
+            // A copy of the wrong size is better than none.
+            if self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) && !pg.has_wrong_size(env.store, soid) {
                 // Another member needs the object for recovery, and nobody has it: it is unfound.
                 self.scrub.repairs.take(soid);
                 return;

@@ -126,11 +126,10 @@ fn more_valuable(copies: &[Candidate], chosen: &[&Candidate], last_update: EVers
     if invalid.clone().any(|c| c.version() > version) {
         return Some("a damaged copy is newer than the good ones");
     }
-    if chosen.iter().any(|c| c.proven) {
-        return None;
-    }
     // This happens if an OSD lost the object and then was the primary for a write to it: that created the object there, but
-    // changed the existing copies on the others.
+    // changed the existing copies on the others. Its digest then proves nothing against copies that are longer.
+    let proven = chosen.iter().any(|c| c.proven);
+    let invalid = invalid.filter(|c| !proven || c.o.size > chosen[0].o.size);
     let readable = invalid.filter(|c| c.version() == version && c.errors & !se::OBJ_SIZE_INFO_MISMATCH == 0);
     let outnumbered = readable.clone().any(|c| readable.clone().filter(|o| o.equals(c)).count() > chosen.len());
     outnumbered.then_some("more copies agree with each other than with their object info")
