@@ -12,6 +12,20 @@ use crate::rng::Rng;
 
 type Name = (Coll, GHObject);
 
+/// What may happen to the objects of a collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Damage {
+    /// Only what causes read errors.
+    Unreadable,
+    /// Only that they lose their second half, which reads of that half detect.
+    Truncated,
+    /// Also what no read detects.
+    Any,
+}
+
+/// The number of [`Damage::Truncated`] among all kinds.
+const TRUNCATED: u64 = 9;
+
 /// The corrupt objects of a disk.
 #[derive(Debug, Default)]
 pub struct CorruptObjects {
@@ -61,7 +75,7 @@ impl CorruptObjects {
         &mut self,
         stores: [&mut MemStore; 2],
         rng: &mut Rng,
-        silent_in: &dyn Fn(Coll) -> bool,
+        allowed: &dyn Fn(Coll) -> Damage,
     ) -> Option<String> {
         let [now, durable] = stores;
         let (coll, oid) = any(now, rng)?;
@@ -69,7 +83,12 @@ impl CorruptObjects {
             return None;
         }
         let mut each = |f: &dyn Fn(&mut MemStore)| [&mut *now, &mut *durable].into_iter().for_each(f);
-        let what = match rng.below(if silent_in(coll) { 12 } else { 2 }) {
+        let kind = match allowed(coll) {
+            Damage::Unreadable => rng.below(2),
+            Damage::Truncated => TRUNCATED,
+            Damage::Any => rng.below(12),
+        };
+        let what = match kind {
             0 => {
                 each(&|s| s.make_data_unreadable(coll, &oid).expect(EXISTS));
                 "its data cannot be read"
@@ -140,7 +159,7 @@ impl CorruptObjects {
                 txn.push(TxOp::Remove { coll, oid });
                 "it is lost"
             }
-            9 => {
+            TRUNCATED => {
                 let size = store.stat(coll, &oid).ok()??.size;
                 txn.push(TxOp::Truncate { coll, oid, size: size / 2 });
                 "it is truncated"

@@ -12,7 +12,7 @@ use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Reader, Role, Store, Superblock};
 use types::{GHObject, Uuid};
 
-use crate::corruption::CorruptObjects;
+use crate::corruption::{CorruptObjects, Damage};
 use crate::rng::Rng;
 
 const VALID: &str = "cores submit only valid transactions";
@@ -32,9 +32,9 @@ pub trait SimStore {
     fn has_pending(&self) -> bool;
     /// Makes all submitted transactions durable; returns their tokens in order.
     fn commit(&mut self) -> Vec<Token>;
-    /// Corrupts something silently, and returns a description if anything was changed. Corruption that no read detects
-    /// is limited to the collections for which `silent_in` is true.
-    fn corrupt(&mut self, rng: &mut Rng, silent_in: &dyn Fn(Coll) -> bool) -> Option<String>;
+    /// Corrupts something silently, and returns a description if anything was changed. The model
+    /// store keeps to what is `allowed` in each collection.
+    fn corrupt(&mut self, rng: &mut Rng, allowed: &dyn Fn(Coll) -> Damage) -> Option<String>;
     /// Whether an object is known to be corrupt.
     fn is_corrupt(&self, _coll: Coll, _oid: &GHObject) -> bool {
         false
@@ -124,10 +124,10 @@ impl SimStore for ModelDisk {
             .collect()
     }
 
-    fn corrupt(&mut self, rng: &mut Rng, silent_in: &dyn Fn(Coll) -> bool) -> Option<String> {
+    fn corrupt(&mut self, rng: &mut Rng, allowed: &dyn Fn(Coll) -> Damage) -> Option<String> {
         // Only durable data can be corrupted.
         self.pending.is_empty().then_some(())?;
-        self.corrupt_objects.corrupt([&mut self.visible, &mut self.durable], rng, silent_in)
+        self.corrupt_objects.corrupt([&mut self.visible, &mut self.durable], rng, allowed)
     }
 
     fn is_corrupt(&self, coll: Coll, oid: &GHObject) -> bool {
@@ -228,7 +228,7 @@ impl SimStore for StoreDisk {
         tokens.into_iter().map(Token).collect()
     }
 
-    fn corrupt(&mut self, rng: &mut Rng, _silent_in: &dyn Fn(Coll) -> bool) -> Option<String> {
+    fn corrupt(&mut self, rng: &mut Rng, _allowed: &dyn Fn(Coll) -> Damage) -> Option<String> {
         let (block, pages) = (&self.disk.block, self.disk.block.used_pages());
         if pages.is_empty() {
             return None;

@@ -16,6 +16,7 @@ use os::Coll;
 use shell::Limits;
 use types::EntityAddr;
 
+use crate::corruption::Damage;
 use crate::disk::SimStore;
 use crate::host::{self, Host, Maker};
 use crate::invariants::{self, Invariant};
@@ -212,19 +213,24 @@ impl World {
 
     /// Corrupts a random part of a host's disk.
     pub fn corrupt(&mut self, host: HostId) {
-        self.corrupt_in(host, &BTreeSet::new());
+        self.corrupt_in(host, &|_| Damage::Unreadable);
     }
 
     /// As [`Self::corrupt`], but in PGs that the OSD does not lead, the corruption may also be of a kind that no read
     /// detects.
     pub fn corrupt_silently(&mut self, host: HostId) {
         let followed = |osd: &osd::Osd| osd.pgs().filter(|pg| !pg.is_primary()).map(|pg| Coll::Pg(pg.id())).collect();
-        let silent_in = self.osd(host).map(followed).unwrap_or_default();
-        self.corrupt_in(host, &silent_in);
+        let followed: BTreeSet<Coll> = self.osd(host).map(followed).unwrap_or_default();
+        self.corrupt_in(host, &|coll| if followed.contains(&coll) { Damage::Any } else { Damage::Unreadable });
     }
 
-    fn corrupt_in(&mut self, host: HostId, silent_in: &BTreeSet<Coll>) {
-        if let Some(what) = self.hosts[host].disk.corrupt(&mut self.rng, &|coll| silent_in.contains(&coll)) {
+    /// Shortens a random object on a host's model store, also in PGs that it leads.
+    pub fn truncate_object(&mut self, host: HostId) {
+        self.corrupt_in(host, &|_| Damage::Truncated);
+    }
+
+    fn corrupt_in(&mut self, host: HostId, allowed: &dyn Fn(Coll) -> Damage) {
+        if let Some(what) = self.hosts[host].disk.corrupt(&mut self.rng, allowed) {
             self.note_of(host, &what);
         }
     }

@@ -145,6 +145,30 @@ fn corrupt_data_is_repaired_and_never_returned_to_clients() {
 }
 
 #[test]
+fn short_copies_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub() {
+    let mut plan = Plan { clients: 2, model_disks: true, ..Plan::default() };
+    (plan.mix.balanced, plan.mix.objects) = (0, 60);
+    let mut c = Cluster::new(1, &plan);
+    c.wait_up(3);
+    c.create_pool_as(&PoolPlan { size: 3, min_size: 1, pg_num: 8 });
+    c.load(true);
+    c.run(10);
+    c.settle();
+    (0..100).for_each(|_| c.world.truncate_object(c.osds[0]));
+    for osd in [1, 2] {
+        c.kill_osd(osd);
+        c.run(10);
+        c.wipe_osd(osd);
+        c.start_osd(osd);
+        c.run(10);
+        c.wait_clean();
+    }
+    c.kill_osd(0);
+    c.run(10);
+    c.read_all();
+}
+
+#[test]
 #[ignore = "takes minutes: SEEDS=n"]
 fn data_with_many_seeds() {
     let seeds = std::env::var("SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(20);
