@@ -98,7 +98,7 @@ impl Primary {
             return false;
         }
         self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid);
-        pg.missing.add(soid, version, EVersion::ZERO, false);
+        pg.missing.add(soid, version, pg.version_before(env.store, soid, version), false);
         pg.dirty.info = true;
         let item = pg.missing.get(soid).cloned().expect("just added");
         self.missing_loc.need(soid, item);
@@ -135,6 +135,11 @@ impl PgCopy {
         let (coll, oid) = (self.coll(), soid.clone().into());
         let found = (store.stat(coll, &oid), read_object_info(store, coll, &oid));
         matches!(found, (Ok(Some(stat)), Ok(Some(oi))) if stat.size != oi.size)
+    }
+
+    /// The version of our copy if it has missed the write `need`, so that an operator can revert to it; otherwise 0.
+    pub(crate) fn version_before(&self, store: &dyn ObjectRead, soid: &HObject, need: EVersion) -> EVersion {
+        self.stored_version(store, soid).ok().flatten().filter(|have| *have < need).unwrap_or_default()
     }
 
     /// The version that our copy of an object should have, from the first source that still knows it.

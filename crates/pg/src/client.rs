@@ -624,7 +624,7 @@ impl Primary {
     }
 
     /// Removes watches from their objects' infos; those that cannot be written now are tried again. One write for each
-    /// object, since each write has all its watchers.
+    /// object, since each write stores the whole list of watchers.
     fn remove_watches(&mut self, pg: &mut PgCopy, env: &mut Env, expired: &[Expired]) {
         for expired in expired.chunk_by(|a, b| a.soid == b.soid) {
             if !self.change_watchers(pg, env, &expired[0].soid.head(), |op_env| ops::remove_watches(op_env, expired)) {

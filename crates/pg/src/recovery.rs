@@ -476,9 +476,9 @@ impl Primary {
     }
 
     /// Neither we nor any other OSD can read an object that members lack: it is unfound.
-    pub(crate) fn lose_own_copy(&mut self, pg: &mut PgCopy, soid: &HObject) {
+    pub(crate) fn lose_own_copy(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject) {
         let Some(need) = self.missing_loc.needs(soid).map(|item| item.need) else { return };
-        pg.missing.add(soid, need, EVersion::ZERO, false);
+        pg.missing.add(soid, need, pg.version_before(env.store, soid, need), false);
         self.missing_loc.remove_location(soid, pg.whoami);
         pg.contexts.forget(soid);
         pg.info.last_complete = pg.complete_to();

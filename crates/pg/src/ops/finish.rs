@@ -93,8 +93,8 @@ impl Exec<'_, '_> {
         outcome
     }
 
-    /// The results of the ops, to be stored in the log for resends. Only a vector that changes nothing can have data above
-    /// the limit here, which a resend then lacks.
+    /// The results of the ops, to be stored in the log for resends. Data above the limit is left out; only a vector that
+    /// changes nothing has any.
     fn op_returns(&self, reply: &MOSDOpReply) -> Vec<OpReturn> {
         if !self.access.returnvec {
             return Vec::new();

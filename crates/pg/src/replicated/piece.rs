@@ -21,7 +21,7 @@ use crate::env::{Env, PgOutput};
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::ops::limits::pairs_bytes;
 
-/// After more attributes than this, the omap begins in the next piece.
+/// If attributes and omap header have more bytes than this, the omap begins in the next piece.
 const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
 
 /// The bits of a push's number that tell it from others; those above have the number of the sender's last write.

@@ -63,7 +63,7 @@ impl Primary {
         if !self.repair_own_copy(pg, env, soid) {
             match self.scrub.repairs.is_repairing(soid) {
                 true => self.cancel_repair(pg, env, soid, "the good copy could not be read"),
-                false => self.lose_own_copy(pg, soid),
+                false => self.lose_own_copy(pg, env, soid),
             }
         }
         self.give_up(pg, env, soid);

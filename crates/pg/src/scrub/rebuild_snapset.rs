@@ -127,7 +127,7 @@ impl PgCopy {
         let mut clones = BTreeMap::new();
         let first = GHObject::from(head.with_snap(0));
         let (found, _) = env.store.list(self.coll(), &first, CLONES_MAX).map_err(unreadable)?;
-        let family = found.into_iter().map(|o| o.hobj).take_while(|o| o.is_same_family(head));
+        let family = found.into_iter().map(|o| o.hobj).take_while(|o| o <= head).filter(|o| o.is_same_family(head));
         for clone in family.filter(HObject::is_snap) {
             let size =
                 info(&clone).map_err(unreadable)?.ok_or_else(|| (EIO, format!("{clone} has no object info")))?.size;

@@ -44,13 +44,12 @@ pub(crate) struct CorrectedSnapset {
 /// Checks the families of a chunk. `mode` is the kind of scrub as it appears in messages.
 pub(crate) fn check(mode: &str, pgid: PgId, objects: &BTreeMap<HObject, ScrubObject>) -> Families {
     let mut found = Families::default();
-    let mut rest = objects.iter().peekable();
-    while let Some((first, _)) = rest.peek() {
-        let head = first.head();
-        let mut family = Vec::new();
-        while let Some(member) = rest.next_if(|(o, _)| o.is_same_family(&head)) {
-            family.push(member);
-        }
+    // Not always neighbours: see the order of `HObject`.
+    let mut families: BTreeMap<HObject, Vec<_>> = BTreeMap::new();
+    for member in objects {
+        families.entry(member.0.head()).or_default().push(member);
+    }
+    for (head, family) in families {
         Family { mode, pgid, head, out: &mut found }.check(&family);
     }
     found
