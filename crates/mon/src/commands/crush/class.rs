@@ -123,7 +123,10 @@ fn has_assumed_class(c: &Cmd, osd: OsdId) -> bool {
 
 /// The class that `osd new` has for an OSD, which is not in the CRUSH map yet.
 pub fn of_new_osd(c: &mut Cmd, osd: OsdId, class: &str) -> Result<(), Fail> {
-    change(c, |crush| crush.set_device_class(osd, class)).map(drop)
+    change(c, |crush| crush.set_device_class(osd, class))?;
+    // An earlier OSD may have had this number.
+    c.mon.pending.rm(Space::Meta, meta::assumed_class(osd));
+    Ok(())
 }
 
 pub fn unset(c: &mut Cmd) -> CmdResult {
