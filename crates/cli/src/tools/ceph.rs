@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use ::rados::{CommandReply, Event, Request, TellTarget};
 use anyhow::{Context, Result, anyhow, bail};
-use auth::CryptoKey;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use types::{PgId, errno};
@@ -22,6 +21,9 @@ const USAGE: &str =
   ceph tell TYPE.ID COMMAND       send a command to one daemon
   ceph daemon SOCKET COMMAND      send a command over an admin socket
 ";
+
+/// How secrets of the types aes and aes256k begin in Base64.
+const SECRET_PREFIXES: [&str; 2] = ["AQ", "Ag"];
 
 /// A daemon on this machine that takes longer hangs.
 const ASOK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -62,7 +64,7 @@ impl Options {
             {
                 // Commands such as `config-key get` have an argument of this name. A mistyped secret must not become
                 // one, since errors print arguments.
-                match v.starts_with("AQ") || v.parse::<CryptoKey>().is_ok() {
+                match SECRET_PREFIXES.iter().any(|prefix| v.starts_with(prefix)) {
                     true => o.connect.keys.key = Some(v.into()),
                     false => o.words.extend(["--key".to_owned(), v]),
                 }
@@ -440,7 +442,7 @@ mod tests {
             assert_eq!(parsed(line).words.join(" "), line);
         }
         for line in
-            ["status --key AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA==", "status --key AQAAAA", "--key mistyped status"]
+            ["status --key AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA==", "status --key AgAAAA", "--key mistyped status"]
         {
             let o = parsed(line);
             assert!(o.words == ["status"] && o.connect.keys.key.is_some(), "{line}");
