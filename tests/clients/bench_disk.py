@@ -1,4 +1,4 @@
-"""What the disk allows at best, for bench.py: a cluster with all copies on it cannot write large data faster."""
+"""The disk's own speed, for bench.py: about what a cluster with all copies on it can reach with large writes."""
 from __future__ import annotations
 
 import json
