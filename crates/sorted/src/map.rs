@@ -332,6 +332,12 @@ impl<K: Ord + Borrow<Q>, Q: Ord + ?Sized, V> Index<&Q> for SortedMap<K, V> {
 impl<K: Ord, V> Extend<(K, V)> for SortedMap<K, V> {
     /// Of entries with the same key the last one stays.
     fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, items: I) {
+        /// So many entries are put in their places one by one; for more, everything is sorted.
+        const FEW: usize = 8;
+        let items = items.into_iter();
+        if !self.is_empty() && items.size_hint().1.is_some_and(|most| most <= FEW) {
+            return items.for_each(|(key, value)| drop(self.insert(key, value)));
+        }
         let mut all = std::mem::take(&mut self.items);
         all.extend(items);
         *self = all.into();

@@ -1,10 +1,10 @@
 //! Reading objects: the blocks are looked up under the lock of the state, and read without it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use os::{Coll, ReadError};
-use sorted::SortedMap;
 use types::GHObject;
 
 use crate::alloc::Phys;
@@ -28,16 +28,16 @@ pub enum Source {
 const UNPACKED_MAX: u64 = CHUNK_BLOCKS;
 
 /// Pending pieces that overlap blocks `first..last`, in order.
-fn overlapping(pending: &SortedMap<Phys, Piece>, first: Phys, last: Phys) -> impl Iterator<Item = &Piece> {
+fn overlapping(pending: &BTreeMap<Phys, Piece>, first: Phys, last: Phys) -> impl Iterator<Item = &Piece> {
     let before = pending.range(..first).next_back().filter(|(start, p)| *start + p.blocks > first);
     before.into_iter().chain(pending.range(first..last)).map(|(_, p)| p)
 }
 
-fn pending_in(pending: &SortedMap<Phys, Piece>, first: Phys, last: Phys) -> Vec<Piece> {
+fn pending_in(pending: &BTreeMap<Phys, Piece>, first: Phys, last: Phys) -> Vec<Piece> {
     overlapping(pending, first, last).cloned().collect()
 }
 
-fn any_pending(pending: &SortedMap<Phys, Piece>, first: Phys, last: Phys) -> bool {
+fn any_pending(pending: &BTreeMap<Phys, Piece>, first: Phys, last: Phys) -> bool {
     overlapping(pending, first, last).next().is_some()
 }
 

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use os::{Coll, ReadError, Statfs};
-use sorted::SortedMap;
 use types::GHObject;
 
 use crate::alloc::Phys;
@@ -180,7 +179,7 @@ pub struct Shared {
     pub wal_ring: u64,
     pub state: RwLock<State>,
     /// Data that is not in its final place yet, by first block.
-    pub pending: Mutex<SortedMap<Phys, Piece>>,
+    pub pending: Mutex<BTreeMap<Phys, Piece>>,
     onodes: Mutex<OnodeCache>,
     chunks: Mutex<ChunkCache>,
     pub buffers: Arc<ReadBuffers>,
@@ -263,7 +262,7 @@ impl Shared {
         self.state.write().unwrap_or_else(|p| p.into_inner())
     }
 
-    pub fn lock_pending(&self) -> MutexGuard<'_, SortedMap<Phys, Piece>> {
+    pub fn lock_pending(&self) -> MutexGuard<'_, BTreeMap<Phys, Piece>> {
         self.pending.lock().unwrap_or_else(|p| p.into_inner())
     }
 
