@@ -116,6 +116,37 @@ def an_osd_that_is_filled_again_shares_the_data_of_snapshots(t: Cluster) -> None
 
 
 @test
+def an_osd_that_missed_scattered_writes_after_snapshots_keeps_their_data_shared(t: Cluster) -> None:
+    import rados
+    mib = 1 << 20
+    with Lab(t.binary) as c:
+        c.pool('p', pgs=8)
+        data = {'o%d' % n: bytearray(os.urandom(mib)) for n in range(12)}
+        assert 0 < sum(c.where('p', name)[1][0] == 2 for name in data) < len(data), 'osd.2 pulls some, and is sent others'
+        with rados.Rados(conffile=c.conf) as cluster, cluster.open_ioctx('p') as io:
+            def change(snapshot: str, first: int) -> None:
+                io.create_snap(snapshot)
+                for name, whole in data.items():
+                    for at in range(first, mib, mib // 16):
+                        whole[at:at + 4096] = os.urandom(4096)
+                        io.write(name, bytes(whole[at:at + 4096]), at)
+
+            for name, whole in data.items():
+                io.write_full(name, bytes(whole))
+            change('before', 0)
+            c.stop('osd.2')
+            change('meanwhile', 32768)
+        c.start('osd.2')
+        c.wait('osd.2 to be up', lambda: c.json('osd', 'stat')['num_up_osds'] == 3)
+        c.wait_clean()
+        least = len(data) * (mib + 2 * 16 * 4096)
+        taken = lambda: next(osd['kb_used_data'] << 10 for osd in c.json('osd', 'df')['nodes'] if osd['id'] == 2)
+        c.wait('statistics', lambda: taken() >= least)
+        assert taken() < least + mib, (taken(), least)
+        assert all(c.get('p', name) == whole for name, whole in data.items())
+
+
+@test
 def what_does_not_fit_is_refused_in_one_line_that_says_what_to_do(t):
     with Lab(t.binary) as c, Lab(t.binary) as stranger, tempfile.TemporaryDirectory() as d:
         c.pool('p', pgs=1, size=2, min_size=1)

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use messages::ObjectRecoveryInfo;
+use messages::{ObjectRecoveryInfo, PullOp};
 use os::{ObjectRead, TxOp};
 use types::{GHObject, HObject, IntervalSet, OsdId, SnapSet};
 
@@ -22,6 +22,29 @@ fn subsets(env: &Env, family: &SnapSet, soid: &HObject, size: u64, has: impl Fn(
         true => clone_subsets(family, soid, has, limit),
         false => Some(head_subsets(family, soid, size, has, limit)),
     }
+}
+
+/// What a source sends of its copy `ours` in answer to a pull.
+pub(crate) fn to_send(env: &Env, mut ours: ObjectRecoveryInfo, pull: &PullOp) -> ObjectRecoveryInfo {
+    let asked = &pull.recovery_info;
+    // Later pulls of the head ask for what the first answer has left to be sent.
+    if !ours.soid.is_snap() && pull.recovery_progress.first {
+        let has = |clone: &HObject| asked.clone_subset.contains_key(clone);
+        let found = head_subsets(&ours.ss, &ours.soid, ours.size, has, env.cfg.recover_clone_overlap_limit);
+        (ours.copy_subset, ours.clone_subset) = (found.data, found.clones);
+    }
+    ours.copy_subset.intersection_of(&asked.copy_subset);
+    ours
+}
+
+/// Whether a source provides all the data that a pull has asked for. If not, it answers an earlier pull for less.
+pub(crate) fn provides_all(sent: &ObjectRecoveryInfo, asked: &ObjectRecoveryInfo) -> bool {
+    let mut lacking = IntervalSet::from_iter([(0, sent.size)]);
+    lacking.intersection_of(&asked.copy_subset);
+    lacking.subtract(&sent.copy_subset);
+    let named = sent.clone_subset.iter().filter(|(clone, _)| asked.clone_subset.contains_key(clone));
+    named.for_each(|(_, ranges)| lacking.subtract(ranges));
+    lacking.is_empty()
 }
 
 impl PgCopy {
@@ -52,14 +75,16 @@ impl PgCopy {
         !self.missing.contains(soid) && exists() && !self.has_wrong_size(store, soid)
     }
 
-    /// Limits the pull of a clone to the data that our other clones do not share. A head is always pulled completely,
-    /// because the overlaps are known only with it.
+    /// Limits the pull of a clone to the data that our other clones do not share. What a head shares is known only to its
+    /// source, so its pull names our newest clone, without ranges. Older versions ignore that, and send everything.
     pub(crate) fn with_local_clones(&self, env: &Env, info: ObjectRecoveryInfo) -> ObjectRecoveryInfo {
-        if !info.soid.is_snap() {
-            return info;
-        }
         let ss = self.family(env, &info.soid);
         let has = |clone: &HObject| self.has_object(env.store, clone);
+        if !info.soid.is_snap() {
+            let newest = ss.clones.iter().rev().map(|snap| info.soid.with_snap(*snap)).find(has);
+            let clone_subset = newest.into_iter().map(|clone| (clone, IntervalSet::new())).collect();
+            return ObjectRecoveryInfo { clone_subset, ..info };
+        }
         match clone_subsets(&ss, &info.soid, has, env.cfg.recover_clone_overlap_limit) {
             Some(Subsets { data, clones }) => {
                 let size = ss.clone_size.get(&info.soid.snap).copied().unwrap_or(u64::MAX);
@@ -69,9 +94,12 @@ impl PgCopy {
         }
     }
 
-    /// Whether a pulled clone can be completed with data of the head: a client may have written to the head since the
-    /// pull was requested.
+    /// Whether a pulled object can be completed with data of its family: a client may have written to the head since the
+    /// pull was requested, and a clone may have turned out to be damaged.
     pub(crate) fn still_shared(&self, env: &Env, info: &ObjectRecoveryInfo) -> bool {
+        if !info.soid.is_snap() {
+            return self.has_clones(env, info);
+        }
         let Some(shared) = info.clone_subset.get(&info.soid.head()) else { return true };
         shared.is_subset_of(&shared_with_head(&self.family(env, &info.soid), info.soid.snap))
     }
@@ -125,5 +153,26 @@ impl Primary {
         let size = env.store.stat(pg.coll(), &soid.clone().into()).ok().flatten().map_or(0, |s| s.size);
         let shared = subsets(env, &pg.family(env, soid), soid, size, is_in_flight);
         shared.is_some_and(|s| s.clones.values().map(IntervalSet::size).sum::<u64>() >= SHARED_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(data: (u64, u64), clone: Option<(u64, u64)>) -> ObjectRecoveryInfo {
+        let clone_subset = clone.map(|range| (HObject::default().with_snap(4), [range].into_iter().collect()));
+        let (copy_subset, clone_subset) = ([data].into_iter().collect(), clone_subset.into_iter().collect());
+        ObjectRecoveryInfo { size: 100, copy_subset, clone_subset, ..ObjectRecoveryInfo::default() }
+    }
+
+    #[test]
+    fn the_answer_to_a_pull_of_a_part_is_not_taken_for_the_whole_object() {
+        let (whole, part) = (info((0, u64::MAX), None), info((0, 10), Some((10, 90))));
+        assert!(provides_all(&info((0, 100), None), &whole));
+        assert!(provides_all(&info((0, 10), None), &part));
+        assert!(!provides_all(&info((0, 10), None), &whole));
+        assert!(provides_all(&part, &info((0, u64::MAX), Some((0, 0)))));
+        assert!(!provides_all(&part, &whole));
     }
 }

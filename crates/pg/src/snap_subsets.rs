@@ -12,6 +12,9 @@ use std::collections::BTreeMap;
 
 use types::{HObject, IntervalSet, SNAP_HEAD, SnapId, SnapSet};
 
+/// Ranges that have this size on average are worth copying, however many there are: they keep their blocks shared.
+const LARGE_RANGE: u64 = 8 << 10;
+
 /// The sources from which the receiver assembles an object.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subsets {
@@ -22,7 +25,7 @@ pub(crate) struct Subsets {
 }
 
 /// Computes the sources for a head of `size` bytes. `has` tells which clones the receiver has; `limit` is the largest
-/// number of ranges to copy.
+/// number of small ranges to copy, and 0 copies nothing.
 pub(crate) fn head_subsets(
     set: &SnapSet,
     head: &HObject,
@@ -100,7 +103,9 @@ impl Subsets {
     /// Many small ranges cost more than they save.
     fn limited(self, size: u64, limit: usize) -> Self {
         let ranges: usize = self.clones.values().map(IntervalSet::num_intervals).sum();
-        if ranges <= limit { self } else { Self { data: whole(size), clones: BTreeMap::new() } }
+        let bytes: u64 = self.clones.values().map(IntervalSet::size).sum();
+        let are_large = limit > 0 && bytes >= ranges as u64 * LARGE_RANGE;
+        if ranges <= limit || are_large { self } else { Self { data: whole(size), clones: BTreeMap::new() } }
     }
 }
 
@@ -166,6 +171,17 @@ mod tests {
     fn an_object_with_too_many_ranges_is_sent_whole() {
         let got = head_subsets(&family(), &soid(SNAP_HEAD), 100, |_| true, 1);
         assert_eq!(got, Subsets { data: whole(100), clones: BTreeMap::new() });
+    }
+
+    #[test]
+    fn an_image_object_with_many_scattered_writes_stays_shared() {
+        let (size, mut set) = (4 << 20, family());
+        let written: IntervalSet = (0..200).map(|n| (n * 20_480, 4096)).collect();
+        let mut overlap = whole(size);
+        overlap.subtract(&written);
+        set.clone_overlap.insert(6, overlap);
+        assert_eq!(head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 10).data, written);
+        assert_eq!(head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 0).data, whole(size));
     }
 
     #[test]

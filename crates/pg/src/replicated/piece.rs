@@ -54,13 +54,16 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// The next range of data: at most one of the ranges that are wanted, and at most a chunk.
+    /// The next range to read: at most a chunk, which begins and ends with data that is wanted.
     fn range(&self, chunk: u64) -> (u64, u64) {
         let from = self.transfer.progress.data_recovered_to;
-        let wanted = self.transfer.info.copy_subset.iter().find(|(off, len)| off.saturating_add(*len) > from);
-        let Some((off, len)) = wanted else { return (from, 0) };
-        let (start, end) = (off.max(from), off.saturating_add(len));
-        (start, (end - start).min(chunk.max(1)))
+        let wanted = self.transfer.info.copy_subset.iter().map(|(off, len)| (off, off.saturating_add(len)));
+        let mut wanted = wanted.skip_while(|(_, end)| *end <= from);
+        let Some((off, first_end)) = wanted.next() else { return (from, 0) };
+        let start = off.max(from);
+        let limit = start.saturating_add(chunk.max(1));
+        let end = wanted.take_while(|(off, _)| *off < limit).last().map_or(first_end, |(_, end)| end);
+        (start, end.min(limit) - start)
     }
 }
 
@@ -175,9 +178,10 @@ impl PgCopy {
         }
         let (off, len) = piece.range(env.cfg.recovery_max_chunk);
         // The receiver truncates the object to its size first, so what is left out is a hole there, too.
-        let extents = env.store.extents(coll, &oid, off, data.len() as u64)?;
-        push.data = parts(data, extents.iter().map(|(start, len)| (start - off, *len)));
-        push.data_included = extents.into_iter().collect();
+        let mut extents: IntervalSet = env.store.extents(coll, &oid, off, data.len() as u64)?.into_iter().collect();
+        extents.intersection_of(&info.copy_subset);
+        push.data = parts(data, extents.iter().map(|(start, len)| (start - off, len)));
+        push.data_included = extents;
         after.data_recovered_to = off + len;
         after.data_complete = info.copy_subset.range_end().is_none_or(|end| after.data_recovered_to >= end);
         push.after_progress = after;

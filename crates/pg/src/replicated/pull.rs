@@ -10,6 +10,7 @@ use crate::env::Env;
 use crate::lost::revert_attrs;
 use crate::primary::Primary;
 use crate::replica::{Phase, Replica};
+use crate::snap_recovery::{provides_all, to_send};
 
 impl Primary {
     /// Fetches an object from another copy. `partly`: without the data that it shares with clones that are here.
@@ -65,6 +66,9 @@ impl Primary {
         if push.version.is_zero() || !is_sane(&push) || is_bad {
             return self.pull_failed(pg, env, &soid, from);
         }
+        if !provides_all(&push.recovery_info, &transfer.info) {
+            return;
+        }
         transfer.progress = push.after_progress.clone();
         if push.before_progress.first {
             // If we know the family, we decided ourselves what to take from it.
@@ -74,7 +78,7 @@ impl Primary {
             transfer.info = ObjectRecoveryInfo {
                 version: if ours.version.is_zero() { theirs.version } else { ours.version },
                 ss: if known { ours.ss.clone() } else { theirs.ss },
-                clone_subset: ours.clone_subset.clone(),
+                clone_subset: if soid.is_snap() { ours.clone_subset.clone() } else { theirs.clone_subset },
                 ..theirs
             };
         }
@@ -154,14 +158,14 @@ impl Replica {
             return;
         }
         for pull in m.pulls {
-            let soid = pull.soid;
+            let soid = pull.soid.clone();
             let wanted = pull.recovery_info.version;
             // The primary does not know the version any more: it wants that of the last write.
             let is_newest = wanted.is_zero() && !pg.missing.contains(&soid) && soid <= pg.info.last_backfill;
             let here = pg.push_info(env, &soid).filter(|i| i.version == wanted || is_newest);
             match here {
-                Some(mut info) => {
-                    info.copy_subset.intersection_of(&pull.recovery_info.copy_subset);
+                Some(info) => {
+                    let info = to_send(env, info, &pull);
                     let progress = pull.recovery_progress;
                     let piece = Piece { to: from, transfer: Transfer { info, progress, awaited: 0 }, is_repair: false };
                     let state = pg.start_piece(env, piece);
