@@ -39,6 +39,12 @@ pub fn all() -> Vec<Target> {
             kept.push(object.clone());
         }
     }
+    // Methods without recorded calls begin with inputs whose fields are all empty, with and without a version.
+    let recorded: Vec<[u8; 2]> = seeds.iter().chain(&large).map(|seed| [seed[2], seed[3]]).collect();
+    for method in (0..methods.len() as u16).map(u16::to_le_bytes).filter(|method| !recorded.contains(method)) {
+        let starts: [&[u8]; 2] = [&[], &[1, 1, 64, 0, 0, 0]];
+        seeds.extend(starts.map(|start| [&[0, 0], &method[..], start, &[0; 64]].concat()));
+    }
     let target = |name: &str, seeds, at_rest, is_meant: fn(&str) -> bool| {
         let (methods, kept) = (methods.clone(), kept.clone());
         let run: Run = Box::new(move |_: &mut Noise, bytes: &[u8]| {

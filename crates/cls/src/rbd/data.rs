@@ -76,6 +76,9 @@ pub fn sparsify(ctx: &mut dyn ClsContext, bytes: Bytes, _: &mut Encoder) -> Resu
     Ok(0)
 }
 
+/// A shorter hole frees no space, and each hole costs a write.
+const HOLE_MIN: usize = 4096;
+
 /// Start and end of each run of blocks that are not all zeros.
 fn runs_of_data(data: &[u8], block: usize) -> Vec<(usize, usize)> {
     let mut runs: Vec<(usize, usize)> = Vec::new();
@@ -84,7 +87,7 @@ fn runs_of_data(data: &[u8], block: usize) -> Vec<(usize, usize)> {
         let end = start + block.len();
         if block.iter().any(|b| *b != 0) {
             match runs.last_mut() {
-                Some((_, last)) if *last == start => *last = end,
+                Some((_, last)) if start - *last < HOLE_MIN => *last = end,
                 _ => runs.push((start, end)),
             }
         }
@@ -108,6 +111,12 @@ mod tests {
         let mut o = Object::with_data(&[0; 100]);
         assert_eq!(o.call("rbd", "sparsify", &to_bytes(&(4_u64, true), 0)), Ok(vec![]));
         assert!(!o.exists);
+    }
+
+    #[test]
+    fn sparsify_makes_no_holes_that_free_nothing() {
+        let data = [&[1, 0].repeat(1000)[..], &[0; 5000], &[1]].concat();
+        assert_eq!(runs_of_data(&data, 1), [(0, 1999), (7000, 7001)]);
     }
 
     #[test]

@@ -54,7 +54,8 @@ impl<'a, 'e> Caller<'_, 'a, 'e> {
     }
 
     fn write_step<T>(&mut self, f: impl FnOnce(&mut Exec) -> Step<T>) -> cls::Result<T> {
-        let step = f(self.writer()?);
+        let exec = self.writer()?;
+        let step = exec.check_request_bytes().and_then(|()| f(exec));
         self.outcome(step)
     }
 }

@@ -6,34 +6,50 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use denc::ByteStr;
 use os::TxOp;
+use sorted::SortedMap;
 use types::errno::{EFBIG, EMSGSIZE};
 
 use super::exec::{Exec, Step, Stop};
 
 /// What the ops of a request may read and write in all. A message has at most 512 MiB of data.
 pub const REQUEST_BYTES_MAX: u64 = 480 << 20;
-/// An object's attributes and omap header together. Recovery sends them in the front of one message, which has at most
-/// 128 MiB.
+/// An object's attributes and omap header together, and each value in its omap. Recovery sends them in the front of one
+/// message, which has at most 128 MiB.
 pub const ATTRS_BYTES_MAX: u64 = 100 << 20;
+/// An omap key. Recovery repeats it in the front of a message, to say how far it is.
+pub const OMAP_KEY_MAX: usize = 1 << 20;
+/// What an operation of a transaction takes besides its data, in memory and in messages, roughly.
+const OP_BYTES: u64 = 512;
 
 /// The encoded size of keys and values.
 pub(crate) fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a ByteStr, &'a Bytes)>) -> u64 {
     pairs.into_iter().map(|(key, value)| (key.len() + value.len() + 8) as u64).sum()
 }
 
-/// The size of what an operation stores.
+/// The size of an operation with what it stores.
 pub(super) fn written_bytes(op: &TxOp) -> u64 {
-    match op {
+    let stored = match op {
         TxOp::Write { data, .. } | TxOp::OmapSetHeader { header: data, .. } => data.len() as u64,
         TxOp::SetAttrs { attrs: pairs, .. } | TxOp::OmapSet { keys: pairs, .. } => pairs_bytes(pairs),
+        TxOp::OmapRm { keys, .. } => keys.iter().map(|key| key.len() as u64 + 4).sum(),
         _ => 0,
-    }
+    };
+    OP_BYTES + stored
 }
 
 impl Exec<'_, '_> {
-    /// Checked before each op, so a single read is never refused, and before a write is submitted.
+    /// Checked before each op and each write of a method, so a single read is never refused, and before a write is
+    /// submitted.
     pub fn check_request_bytes(&self) -> Step {
         if self.data_bytes <= self.env.cfg.request_bytes_max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
+    }
+
+    /// Checks that recovery can send each of these omap entries.
+    pub fn check_omap_entries(&self, entries: &SortedMap<ByteStr, Bytes>) -> Step {
+        let fits = |(key, value): (&ByteStr, &Bytes)| {
+            key.len() <= OMAP_KEY_MAX && value.len() as u64 <= self.env.cfg.attrs_bytes_max
+        };
+        if entries.iter().all(fits) { Ok(()) } else { Err(EFBIG.into()) }
     }
 
     /// Checks the size that attributes and omap header have after a vector that sets any.

@@ -9,6 +9,7 @@ use types::object_flag;
 use types::osd_op::cmpxattr;
 
 use super::exec::{Exec, Step, canceled, decoded, kib};
+use super::limits::pairs_bytes;
 
 /// Pairs read from the store at a time: few at first, because most scans end early, then more and more.
 const FIRST_BATCH: usize = 16;
@@ -127,16 +128,21 @@ impl Exec<'_, '_> {
 
     /// At most `max` pairs, for an object class, and whether there are more.
     pub fn omap_pairs(&mut self, after: &[u8], prefix: &[u8], max: u64) -> Step<(Vec<(ByteStr, Bytes)>, bool)> {
-        let mut pairs = Vec::new();
+        let (mut pairs, mut bytes) = (Vec::new(), 0);
+        let left = self.env.cfg.request_bytes_max.saturating_sub(self.data_bytes);
         let more = self.scan(after, prefix, |key, value| {
-            let fits = (pairs.len() as u64) < max;
+            let fits = (pairs.len() as u64) < max && bytes <= left;
             if fits {
+                bytes += pairs_bytes([(key, value)]);
                 pairs.push((key.clone(), value.clone()));
             }
             fits
         })?;
+        // A short page would look like the end of a list.
+        self.data_bytes += bytes;
+        self.check_request_bytes()?;
         // Counted as what a client would get (Ceph: `cls_cxx_map_get_vals` runs the client's op).
-        self.account_read_len(5 + pairs.iter().map(|(k, v)| 8 + k.len() + v.len()).sum::<usize>());
+        self.account_read_len(5 + bytes as usize);
         Ok((pairs, more))
     }
 
@@ -216,6 +222,7 @@ impl Exec<'_, '_> {
 
     pub fn omap_set(&mut self, keys: SortedMap<ByteStr, Bytes>, encoded_len: usize) -> Step {
         self.supports_omap()?;
+        self.check_omap_entries(&keys)?;
         self.create_object();
         self.push(TxOp::OmapSet { coll: self.coll(), oid: self.goid.clone(), keys });
         self.obs.oi.set_flag(object_flag::OMAP);

@@ -20,7 +20,7 @@ fn no_setting_allows_objects_that_stores_refuse() {
 #[test]
 fn a_short_request_cannot_take_any_amount_of_memory() {
     let mut r = Rig::new();
-    r.cfg.request_bytes_max = 2 << 20;
+    r.cfg.request_bytes_max = (2 << 20) + 4096;
     assert_eq!(r.run("o", vec![fill(3 << 20)]), -EMSGSIZE);
     assert_eq!(r.run("o", vec![fill(1 << 20); 100]), -EMSGSIZE);
     assert_eq!(r.run("o", vec![fill(1 << 20); 2]), 0);
@@ -67,4 +67,43 @@ fn a_request_copies_only_once() {
     let from = |name: &str| OsdOp::new(op::COPY_FROM, args, denc::to_bytes(&(ByteStr::from(name), locator.clone()), 0));
     let msg = MOSDOp { ops: vec![from("a"), from("b")], ..MOSDOp::default() };
     assert_eq!(Access::of(&msg), Err(EINVAL));
+}
+
+fn method(name: &str, input: &impl denc::Encode) -> OsdOp {
+    let input = denc::to_bytes(input, 0);
+    let args = OpArgs::Cls { class_len: 3, method_len: name.len() as u8, argc: 0, indata_len: input.len() as u32 };
+    OsdOp::new(op::CALL, args, [b"rbd", name.as_bytes(), &input].concat())
+}
+
+#[test]
+fn each_write_of_a_method_counts_however_short_it_is() {
+    let mut r = Rig::new();
+    r.cfg.request_bytes_max = 100_000;
+    let copyup = |count: u64| {
+        let extents: std::collections::BTreeMap<u64, u64> = (0..count).map(|n| (2 * n, 1)).collect();
+        vec![method("sparse_copyup", &(extents, Bytes::from(vec![1; count as usize])))]
+    };
+    assert_eq!(r.run("o", copyup(1000)), -EMSGSIZE);
+    assert_eq!(r.run("o", copyup(100)), 0);
+}
+
+#[test]
+fn a_method_lists_no_more_than_a_request_may_read() {
+    let mut r = Rig::new();
+    r.cfg.request_bytes_max = 10_000;
+    let list = |max: u64| vec![method("metadata_list", &(ByteStr::default(), max))];
+    for (count, result) in [(1, 0), (2, 0), (3, -EMSGSIZE)] {
+        let entry = pairs(&[(&format!("key{count}"), &"v".repeat(4000))]);
+        assert_eq!(r.run("o", vec![method("metadata_set", &entry)]), 0);
+        assert_eq!(r.run("o", list(100)), result);
+    }
+}
+
+#[test]
+fn an_omap_entry_that_recovery_could_not_send_is_refused() {
+    let mut r = Rig::new();
+    r.cfg.attrs_bytes_max = 3000;
+    let mut set =
+        |key, value| r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&"k".repeat(key), &"v".repeat(value))]))]);
+    assert_eq!([set(1 << 20, 3000), set((1 << 20) + 1, 1), set(1, 3001)], [0, -EFBIG, -EFBIG]);
 }
