@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use store::{Contents, Identity, Role};
+use store::{Identity, Role};
 use types::error_chain;
 
 use super::scan;
@@ -109,7 +109,7 @@ pub(super) fn left_by(dir: &ClusterDir, osd: i32) -> Faster {
 /// a new store.
 pub(super) fn erased(data: &Path) -> Faster {
     let linked = |role: Role| Some((role, fs::canonicalize(data.join(role.link())).ok()?));
-    let is_erased = |(_, device): &(Role, PathBuf)| matches!(store::contents(device), Ok(Contents::Nothing));
+    let is_erased = |(_, device): &(Role, PathBuf)| scan::is_blank(device);
     [Role::Wal, Role::Db].into_iter().filter_map(linked).filter(is_erased).collect()
 }
 

@@ -3,7 +3,6 @@
 mod add;
 mod faster;
 mod place;
-mod probe;
 mod relink;
 mod remove;
 mod replace;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use store::Contents;
 
-use super::probe;
 use crate::dir::{ClusterDir, Daemon};
 
 /// An OSD needs at least this much.
@@ -67,7 +67,7 @@ pub fn devices() -> Vec<PathBuf> {
 
 /// Whether there is nothing on a device, although an OSD's folder may link to its name.
 pub fn is_blank(device: &Path) -> bool {
-    matches!(store::contents(device), Ok(store::Contents::Nothing))
+    store::contents(device).is_ok_and(|found| found.may_be_unfinished())
 }
 
 fn is_unusable(name: &str) -> bool {
@@ -141,7 +141,7 @@ impl Usage {
         if let Some(osd) = self.osds.get(&number).filter(|_| !is_blank(path)) {
             return Some(format!("osd.{osd}"));
         }
-        let on_it = probe::contents(path);
+        let on_it = store::contents(path).map(|found| (found != Contents::Nothing).then(|| found.to_string()));
         if let Some(at) = self.mounts.get(&number) {
             let what = on_it.ok().flatten().unwrap_or_else(|| "a file system".to_owned());
             return Some(format!("{what}, mounted at {at}"));
@@ -155,7 +155,7 @@ impl Usage {
             Ok(Some(what)) if !holders.is_empty() => Some(format!("{what}: {}", holders.join(", "))),
             Ok(None) if !holders.is_empty() => Some(format!("in use by {}", holders.join(", "))),
             Ok(what) => what,
-            Err(why) => Some(format!("cannot be read: {why}")),
+            Err(why) => Some(format!("cannot be read: {}", types::error_chain(&why))),
         }
     }
 }

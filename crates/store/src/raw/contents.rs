@@ -44,8 +44,10 @@ impl fmt::Display for Identity {
 /// What a device holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Contents {
-    /// Nothing that is known.
+    /// Its first and last mebibyte are zeros, and it has no known signature.
     Nothing,
+    /// Only its last mebibyte has data. An interrupted `mkfs` can leave that.
+    DataAtEnd,
     Store(Box<Identity>),
     /// A store of which the beginning was overwritten, by zeros or something unknown.
     OverwrittenStore(Box<Identity>),
@@ -55,10 +57,18 @@ pub enum Contents {
     Other(&'static str),
 }
 
+impl Contents {
+    /// Whether the device may have been empty when `mkfs` began with it.
+    pub fn may_be_unfinished(&self) -> bool {
+        matches!(self, Self::Nothing | Self::DataAtEnd)
+    }
+}
+
 impl fmt::Display for Contents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => f.write_str("nothing"),
+            Self::DataAtEnd => f.write_str(UNKNOWN),
             Self::Store(identity) => write!(f, "{identity}"),
             Self::OverwrittenStore(identity) => write!(
                 f,
@@ -97,6 +107,10 @@ const SIGNATURES: [(u64, &[u8], &str); 22] = [
 ];
 
 const LOST_LOG: &str = "the log of a store whose superblock is lost";
+const UNKNOWN: &str = "unknown data";
+
+/// How much of a device's beginning and end must be zero for it to count as empty.
+const MARGIN: u64 = AREA;
 
 fn signature(device: &dyn BlockDevice) -> io::Result<Option<&'static str>> {
     for (at, bytes, what) in SIGNATURES {
@@ -111,6 +125,22 @@ fn signature(device: &dyn BlockDevice) -> io::Result<Option<&'static str>> {
     Ok(None)
 }
 
+/// What a device without a known signature holds. Somebody may miss even unknown data, such as an encrypted volume.
+fn without_signature(device: &dyn BlockDevice) -> io::Result<Contents> {
+    let mut bytes = vec![0; MARGIN.min(device.len()) as usize];
+    let is_empty = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+    device.read_at(0, &mut bytes)?;
+    if !is_empty(&bytes) {
+        return Ok(Contents::Other(UNKNOWN));
+    }
+    device.read_at(device.len().saturating_sub(MARGIN), &mut bytes)?;
+    // The second copy of a GPT is in the last sector.
+    if bytes.windows(8).step_by(512).any(|bytes| bytes == b"EFI PART") {
+        return Ok(Contents::Other("remains of a partition table (GPT)"));
+    }
+    Ok(if is_empty(&bytes) { Contents::Nothing } else { Contents::DataAtEnd })
+}
+
 /// What a device holds.
 pub fn of(device: &dyn BlockDevice) -> io::Result<Contents> {
     let label = label::read(device);
@@ -123,7 +153,7 @@ pub fn of(device: &dyn BlockDevice) -> io::Result<Contents> {
     }
     match label {
         Ok(Found::Overwritten(label)) => Ok(Contents::OverwrittenStore(Box::new((&*label).into()))),
-        Ok(_) => Ok(Contents::Nothing),
+        Ok(_) => without_signature(device),
         Err(SuperblockError::Io(e)) => Err(e),
         Err(e) => Ok(Contents::DamagedStore(types::error_chain(&e))),
     }

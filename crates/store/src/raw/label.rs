@@ -16,8 +16,8 @@ pub const PLACES: [u64; 2] = [0, 8 << 20];
 /// Where the log is on the device that has it, and where space for data and metadata begins.
 pub const LOG_AT: u64 = PLACES[1] + AREA;
 
-/// With this many pieces of space for metadata, a device counts as full: the superblock has no room for many more.
-pub const PIECES_MAX: usize = 200_000;
+/// With a superblock this long, a device counts as full. The rest is for what accepted writes and deletions need.
+const CROWDED: usize = AREA as usize * 3 / 4;
 
 /// What a store uses a device for. Ceph calls them `block`, `block.wal` and `block.db`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -146,6 +146,11 @@ impl Label {
         LOG_AT + if self.has_log() { self.superblock.wal_ring } else { 0 }
     }
 
+    /// Whether the list of the metadata's space is so long that metadata should not grow any more.
+    pub fn is_crowded(&self) -> bool {
+        self.to_text().len() >= CROWDED
+    }
+
     /// Writes both copies durably. What they refer to must have been synced.
     pub fn write(&self, device: &dyn BlockDevice) -> io::Result<()> {
         let text = self.to_text();
@@ -157,12 +162,20 @@ impl Label {
         buf.extend_from_slice(text.as_bytes());
         // At least one zero marks the end.
         buf.resize((text.len() + 1).next_multiple_of(ALIGN));
-        for place in PLACES {
+        for place in worse_first(device) {
             device.write_direct_at(place, buf.as_slice())?;
             device.sync()?;
         }
         Ok(())
     }
+}
+
+/// The order in which to write the copies. An earlier crash may have left only one that is intact and current, and that one
+/// must stay until the other has been written.
+fn worse_first(device: &dyn BlockDevice) -> [u64; 2] {
+    let written = |place: u64| Some(read_copy(device, place).ok()??.ok()?.written);
+    let [first, second] = PLACES;
+    if written(second) < written(first) { [second, first] } else { PLACES }
 }
 
 /// `AT:FIRST+BLOCKS`, shortened by what follows from the piece before it: `AT:` if it continues that one, `FIRST` to the
@@ -245,7 +258,7 @@ mod tests {
     use types::Uuid;
 
     use super::*;
-    use crate::sim::SimDevice;
+    use crate::sim::{CrashLoss, SimDevice, SimDisk};
 
     fn label() -> Label {
         let meta = [("whoami".to_owned(), "3".to_owned())].into();
@@ -268,11 +281,44 @@ mod tests {
     fn the_list_of_the_metadatas_space_has_room_for_a_gigabyte_in_single_blocks() {
         let mut label = label();
         // Every third block is free.
-        let piece = |at| Piece { at, on: Role::Block, first: (1 << 28) - 3 * at, blocks: 1 };
-        label.kv.pieces = (0..PIECES_MAX as u64).map(piece).collect();
-        let text = label.to_text();
-        assert!((text.len() as u64) < AREA * 3 / 4, "{}", text.len());
-        assert!(Label::from_text(&text).unwrap() == label);
+        label.kv.pieces = scattered(250_000, 3);
+        assert!(!label.is_crowded());
+        assert!(Label::from_text(&label.to_text()).unwrap() == label);
+    }
+
+    /// Single blocks at this distance.
+    fn scattered(count: u64, distance: u64) -> Vec<Piece> {
+        (0..count).map(|at| Piece { at, on: Role::Block, first: (1 << 32) - distance * at, blocks: 1 }).collect()
+    }
+
+    #[test]
+    fn a_list_with_large_gaps_is_crowded_before_it_is_full() {
+        let mut label = label();
+        label.kv.pieces = scattered(140_000, 2000);
+        assert!(label.is_crowded() && (label.to_text().len() as u64) < AREA);
+    }
+
+    #[test]
+    fn two_power_failures_in_a_row_leave_the_superblock_that_was_last_read_or_a_later_one() {
+        let mut label = label();
+        let mut random = 1_u64;
+        let mut cut = |disk: &SimDisk, written: u64, ops: u64| {
+            (label.written, label.kv.pieces) = (written, scattered(3000, 100 + written));
+            disk.fail_after(Some(ops));
+            let _ = label.write(&*disk.block);
+            disk.crash(CrashLoss::Random, &mut |n| {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (random >> 33) % n
+            })
+        };
+        for ops in (0..8).flat_map(|_| 0..16) {
+            let disk = SimDisk::new();
+            disk.block.set_len(16 << 20).unwrap();
+            let whole = cut(&disk, 1, 4);
+            let once = cut(&whole, 2, ops / 4);
+            let before = found(&once.block);
+            assert!(found(&cut(&once, before + 1, ops % 4).block) >= before, "{ops}");
+        }
     }
 
     #[test]

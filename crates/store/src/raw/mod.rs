@@ -141,6 +141,7 @@ impl Disks {
                 contents::of(&**device).map_err(|source| DeviceError::Io { device: name.clone(), source })?;
             match &contents {
                 Contents::Nothing => {}
+                Contents::DataAtEnd if was_interrupted => {}
                 Contents::Store(old)
                     if was_interrupted && *role != Role::Block && (old.uuid, old.role) == (uuid, *role) => {}
                 _ => return Err(DeviceError::Occupied { device: device_name, contents }),
@@ -315,7 +316,7 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
     let disks = Disks::open(paths.all())?;
     // The superblock of the main device is written last. If that device is only missing, the others hold data.
     let main = linked(dir).into_iter().find(|(role, _)| *role == Role::Block);
-    let was_interrupted = main.is_some_and(|(_, path)| matches!(contents(&path), Ok(Contents::Nothing)));
+    let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));
     disks.check_unused(uuid, was_interrupted)?;
     for (role, _) in linked(dir) {
         fs::remove_file(dir.join(role.link()))?;

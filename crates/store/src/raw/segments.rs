@@ -59,6 +59,8 @@ pub struct Segments {
     label: Mutex<Label>,
     /// Until the store is complete, no superblock is written.
     complete: AtomicBool,
+    /// [`Label::is_crowded`], as of the last superblock.
+    is_crowded: AtomicBool,
     /// The free blocks of `db`.
     db_space: Option<SharedAllocator>,
     /// The free blocks of `block`; `None` while the store opens and does not know them yet.
@@ -104,6 +106,7 @@ impl Segments {
             block,
             map: RwLock::new(Map::new(kv, !complete)),
             growing: Mutex::default(),
+            is_crowded: label.is_crowded().into(),
             label: Mutex::new(label),
             complete: complete.into(),
             block_space: Mutex::default(),
@@ -175,7 +178,7 @@ impl Segments {
 
     /// Whether the list of segments is so long that metadata should not grow any more.
     pub fn is_fragmented(&self) -> bool {
-        self.read_map().kv.pieces.len() >= label::PIECES_MAX
+        self.is_crowded.load(Ordering::Relaxed)
     }
 
     /// From now on, segments get their blocks from here.
@@ -262,6 +265,7 @@ impl Segments {
         // Whole segments, so that not every write at the end changes the superblock.
         label.kv = KvSpace { len: kv.len.next_multiple_of(self.segment * BLOCK), ..kv };
         label.written += 1;
+        self.is_crowded.store(label.is_crowded(), Ordering::Relaxed);
         label.write(&*self.block)
     }
 

@@ -100,7 +100,10 @@ fn a_store_on_three_devices_keeps_its_data_and_each_device_says_whose_it_is() {
 #[test]
 fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
     let lab = Lab::new("occupied");
-    let cases: [(u64, &[u8], &str); 6] = [
+    let cases: [(u64, &[u8], &str); 9] = [
+        (999, b"x", "unknown data"),
+        (64 * MIB - 1, b"x", "unknown data"),
+        (64 * MIB - 512, b"EFI PART", "remains of a partition table (GPT)"),
         (512, b"EFI PART", "a partition table (GPT)"),
         (1080, b"\x53\xef", "an ext2, ext3 or ext4 file system"),
         (0, b"XFSB", "an XFS file system"),
