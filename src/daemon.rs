@@ -49,7 +49,7 @@ pub fn run(dir: &ClusterDir, daemon: &Daemon) -> Result<i32> {
         // Left by an earlier process.
         let _ = std::fs::remove_file(dir.socket(daemon));
     }
-    notify::when_ready(dir.socket(daemon));
+    notify::when_ready(dir, daemon);
     mon_host::keep_updated(dir);
     let result = match daemon {
         Daemon::Mon(name) => run_mon(dir, daemon, name),

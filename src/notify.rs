@@ -3,10 +3,14 @@
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram, UnixStream};
-use std::path::PathBuf;
 use std::time::Duration;
 
+use cli::dir::{ClusterDir, Daemon};
+use cli::osd_folder;
+
 const POLL: Duration = Duration::from_millis(20);
+/// How long a start may take after a conversion.
+const MORE_TIME: Duration = Duration::from_secs(120);
 
 /// Sends a state to systemd, if that started this process.
 fn send(state: &str) -> io::Result<()> {
@@ -19,14 +23,20 @@ fn send(state: &str) -> io::Result<()> {
     UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &addr).map(drop)
 }
 
-/// Reports that the daemon is ready as soon as it answers at its admin socket, as `spirula start` does.
-pub fn when_ready(socket: PathBuf) {
+/// Reports that the daemon is ready as soon as it answers at its admin socket, as `spirula start` does. While it converts
+/// its store, systemd is asked for more time.
+pub fn when_ready(dir: &ClusterDir, daemon: &Daemon) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }
+    let (dir, daemon) = (dir.clone(), daemon.clone());
     let work = move || {
-        while UnixStream::connect(&socket).is_err() {
+        while UnixStream::connect(dir.socket(&daemon)).is_err() {
             std::thread::sleep(POLL);
+            if let Some(progress) = osd_folder::conversion(&dir, &daemon) {
+                let _ = send(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS={progress}", MORE_TIME.as_micros()));
+                std::thread::sleep(Duration::from_secs(1));
+            }
         }
         if let Err(e) = send("READY=1\nSTATUS=Running") {
             tracing::warn!("cannot notify systemd: {e}");

@@ -15,6 +15,15 @@ pub fn store_of(data: &Path) -> PathBuf {
     if store::is_linked(data) { data.to_owned() } else { data.join("store") }
 }
 
+/// What a starting daemon is doing, if it converts a store of an older format. That takes minutes for a large one.
+pub fn conversion(dir: &ClusterDir, daemon: &Daemon) -> Option<String> {
+    let bytes = store::converted_bytes(&store_of(&dir.data(daemon)))?;
+    Some(match bytes >> 20 {
+        0 => format!("{daemon} converts its store to the new format: it checks the old metadata"),
+        mib => format!("{daemon} converts its store to the new format: {mib} MiB of metadata are written"),
+    })
+}
+
 /// The OSD's UUID, if its folder is usable.
 ///
 /// # Errors

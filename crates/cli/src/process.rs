@@ -16,11 +16,37 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 
 use crate::dir::{self, ClusterDir, Daemon};
-use crate::{asok, interrupt};
+use crate::{asok, interrupt, osd_folder};
 
 const POLL: Duration = Duration::from_millis(10);
 /// After this time, a daemon that does not answer is looked at again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the progress of a conversion is shown.
+const PROGRESS_EVERY: Duration = Duration::from_secs(3);
+
+/// The time by which a daemon must have started. It moves on while the daemon converts its store.
+struct StartDeadline {
+    at: Instant,
+    shown: Instant,
+}
+
+impl StartDeadline {
+    fn after(timeout: Duration) -> Self {
+        Self { at: Instant::now() + timeout, shown: Instant::now() }
+    }
+
+    fn has_passed(&mut self, dir: &ClusterDir, daemon: &Daemon) -> bool {
+        let now = Instant::now();
+        if let Some(progress) = osd_folder::conversion(dir, daemon) {
+            self.at = self.at.max(now + 10 * PROGRESS_EVERY);
+            if now >= self.shown + PROGRESS_EVERY {
+                self.shown = now;
+                crate::say!("{progress}");
+            }
+        }
+        now > self.at
+    }
+}
 
 /// The PID of a running daemon. Without a PID file (its starter may have been killed before writing it), all processes
 /// are searched.
@@ -192,10 +218,10 @@ impl Default for StartReport {
 /// # Errors
 /// If it does neither in time.
 pub fn wait_answering(dir: &ClusterDir, daemon: &Daemon, timeout: Duration) -> Result<()> {
-    let deadline = Instant::now() + timeout;
+    let mut deadline = StartDeadline::after(timeout);
     while pid(dir, daemon).is_some() && std::os::unix::net::UnixStream::connect(dir.socket(daemon)).is_err() {
         interrupt::check()?;
-        if Instant::now() > deadline {
+        if deadline.has_passed(dir, daemon) {
             bail!(
                 "{daemon} is running but has not answered for {} s: end it with `spirula kill {daemon}`",
                 timeout.as_secs()
@@ -217,7 +243,7 @@ fn answers(socket: &Path) -> bool {
 /// # Errors
 /// If the daemon exited (with the reason that it reported), or does not answer in time.
 pub fn wait_ready(dir: &ClusterDir, daemon: &Daemon, child: &mut Child, timeout: Duration) -> Result<()> {
-    let deadline = Instant::now() + timeout;
+    let mut deadline = StartDeadline::after(timeout);
     loop {
         if let Some(status) = child.try_wait().with_context(|| format!("cannot watch {daemon}"))? {
             let _ = std::fs::remove_file(dir.pid_file(daemon));
@@ -228,7 +254,7 @@ pub fn wait_ready(dir: &ClusterDir, daemon: &Daemon, child: &mut Child, timeout:
             return Ok(());
         }
         interrupt::check()?;
-        if Instant::now() > deadline {
+        if deadline.has_passed(dir, daemon) {
             if std::os::unix::net::UnixStream::connect(&socket).is_ok() {
                 return Ok(());
             }

@@ -17,12 +17,19 @@ use crate::store::OpenError;
 use crate::superblock::Superblock;
 use crate::tree::TreeBase;
 
+const NEW: &str = "kv.new";
+
+/// How many bytes have been written so far, if the store in `dir` is being converted or that was interrupted.
+pub fn converted_bytes(dir: &Path) -> Option<u64> {
+    fs::metadata(dir.join(NEW)).ok().map(|file| file.len())
+}
+
 /// Converts the store in `dir`, which is locked.
 ///
 /// # Errors
 /// If the store is damaged, or a file cannot be written. Whatever happens, the store is whole.
 pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result<(), OpenError> {
-    let new = dir.join("kv.new");
+    let new = dir.join(NEW);
     match fs::remove_file(&new) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e.into()),
         _ => {}
@@ -39,12 +46,9 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
         return Ok(());
     }
     tracing::info!("{name}: converting its metadata ({} KiB)", size >> 10);
-    let base = kv::open_verified(devices.kv.clone(), Options::default().kv_cache_bytes)?;
-    recover(devices, &*base, superblock)?;
-    let Claimed { alloc, space, .. } = claim_blocks(&Layers::over(base.clone()), superblock.size)?;
     let device: Arc<dyn BlockDevice> = Arc::new(FileDevice::open(&new, true)?);
     let progress = |rows: u64| tracing::info!("{name}: {} million rows are converted", rows / 1_000_000);
-    let copied = TreeBase::copy(device, &*base, alloc.bitmap(), &space, &progress).map_err(OpenError::from);
+    let copied = copy(devices, superblock, device, &progress);
     // The superblock first, so that older programs never find a file that they do not understand.
     if let Err(e) = copied.and_then(|()| Ok(superblock.upgrade(dir)?)) {
         tracing::warn!("{name}: its metadata stays in the old format: {e}");
@@ -55,6 +59,19 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
     File::open(dir)?.sync_all()?;
     tracing::info!("{name}: its metadata is converted");
     Ok(())
+}
+
+/// Replays the log, and writes all rows to a tree on `to`, durably.
+fn copy(
+    devices: &Devices,
+    superblock: &Superblock,
+    to: Arc<dyn BlockDevice>,
+    progress: &dyn Fn(u64),
+) -> Result<(), OpenError> {
+    let base = kv::open_verified(devices.kv.clone(), Options::default().kv_cache_bytes)?;
+    recover(devices, &*base, superblock)?;
+    let Claimed { alloc, space, .. } = claim_blocks(&Layers::over(base.clone()), superblock.size)?;
+    Ok(TreeBase::copy(to, &*base, alloc.bitmap(), &space, progress)?)
 }
 
 #[cfg(test)]
@@ -68,14 +85,15 @@ mod tests {
     use super::*;
     use crate::device::others;
     use crate::kv::KvError;
+    use crate::sim::{CrashLoss, SimDisk};
     use crate::{Store, fsck};
 
     /// A store of format 2 in a folder that goes away with the test. Its log has transactions that no checkpoint has.
     struct Old(PathBuf);
 
     impl Old {
-        fn new() -> Self {
-            let dir = std::env::temp_dir().join(format!("spirula-convert-{}", std::process::id()));
+        fn new(test: &str) -> Self {
+            let dir = std::env::temp_dir().join(format!("spirula-convert-{}-{test}", std::process::id()));
             fs::create_dir_all(&dir).unwrap();
             let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/format-2");
             for name in ["block", "kv", "wal"] {
@@ -115,11 +133,11 @@ mod tests {
 
     #[test]
     fn a_disk_that_others_fill_at_any_step_loses_nothing_and_the_next_start_with_space_goes_on() {
-        let expected = contents(&Old::new().open().unwrap());
+        let expected = contents(&Old::new("full").open().unwrap());
         assert!(expected.len() > 4);
         let (mut refused, mut unconverted) = (0, 0);
         for writes in 0.. {
-            let old = Old::new();
+            let old = Old::new("full");
             others::fill_after(writes);
             let first = old.open();
             let was_full = others::write().is_err();
@@ -143,5 +161,56 @@ mod tests {
             }
         }
         assert!(refused > 10 && unconverted > 10, "{refused} starts were refused, {unconverted} converted nothing");
+    }
+
+    #[test]
+    fn a_power_failure_at_any_step_leaves_the_old_metadata_or_a_complete_tree() {
+        let old = Old::new("power");
+        let (superblock, start) = (Superblock::read(&old.0).unwrap(), SimDisk::new());
+        for (name, device) in [("block", &start.block), ("wal", &start.wal), ("kv", &start.kv)] {
+            let data = fs::read(old.0.join(name)).unwrap();
+            device.set_len(data.len() as u64).unwrap();
+            let pages = (0..).step_by(4096).zip(data.chunks(4096)).filter(|(_, page)| *page != [0; 4096]);
+            pages.for_each(|(at, page)| device.write_at(at, page).unwrap());
+            device.sync().unwrap();
+        }
+        let expected = contents(&old.open().unwrap());
+        let found = |devices| contents(&Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap());
+        let mut random = 1_u64;
+        let mut crash = |disk: &SimDisk, lost| {
+            disk.crash(lost, &mut |n| {
+                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (random >> 33) % n
+            })
+        };
+        let failures = (0..).take_while(|ops| {
+            let (disk, new) = (crash(&start, CrashLoss::All), SimDisk::new());
+            disk.fail_after(Some(*ops));
+            let is_copied = copy(&disk.devices(), &superblock, new.kv.clone(), &|_| ()).is_ok();
+            assert!(found(crash(&disk, CrashLoss::Random).devices()) == expected, "after {ops} writes");
+            if is_copied {
+                let kv = crash(&new, CrashLoss::All).kv;
+                assert!(found(Devices { kv, ..crash(&disk, CrashLoss::All).devices() }) == expected);
+            }
+            !is_copied
+        });
+        assert!(failures.count() > 10);
+    }
+
+    #[test]
+    fn a_start_goes_on_from_whatever_a_crash_has_left_in_the_folder() {
+        let done = Old::new("done");
+        let expected = contents(&done.open().unwrap());
+        let tree = fs::read(done.0.join("kv")).unwrap();
+        for (len, is_raised) in [(0, false), (tree.len() / 2, false), (tree.len(), false), (tree.len(), true)] {
+            let old = Old::new("left");
+            fs::write(old.0.join(NEW), &tree[..len]).unwrap();
+            if is_raised {
+                fs::copy(done.0.join("superblock"), old.0.join("superblock")).unwrap();
+            }
+            assert_eq!(converted_bytes(&old.0), Some(len as u64));
+            assert!(contents(&old.open().unwrap()) == expected && old.has_tree());
+            assert_eq!(converted_bytes(&old.0), None);
+        }
     }
 }

@@ -59,6 +59,7 @@ mod unpacked;
 mod volume;
 mod wal;
 
+pub use convert::converted_bytes;
 pub use device::{BlockDevice, Devices, FileDevice};
 pub use fsck::{Finding, Remedy, fsck, fsck_devices};
 pub use kv::{KvError, Table};
