@@ -336,6 +336,11 @@ def explain_names_who_holds_an_image(t: Context) -> None:
     images.ours('snap', 'create', 'parent@s')
     image = images.pool + '/parent'
     assert explained() == ['image_snapshots']
+    t.clients.run('rbd', 'clone', '--rbd-default-clone-format', '2', image + '@s', images.pool + '/child')
+    images.ours('snap', 'rm', 'parent@s')
+    t.clients.run('rbd', 'group', 'create', images.pool + '/all')
+    t.clients.run('rbd', 'group', 'image', 'add', images.pool + '/all', image)
+    assert explained() == ['image_clones', 'image_in_group']
 
 
 @contextmanager

@@ -70,15 +70,21 @@ pub struct ImageFacts {
     pub watchers: Vec<Watcher>,
     /// Snapshots made by users, without internal ones.
     pub snaps: Vec<Snap>,
+    /// The clones of snapshots that users have removed. These are kept until their last clone is gone.
+    pub clones_of_removed: Vec<String>,
+    /// `pool/group`
+    pub group: Option<String>,
     pub migration: Option<Migration>,
 }
 
 pub fn explain_image(image: &ImageFacts) -> Report {
     let locks = image.locks.iter().map(|lock| locked(image, lock));
-    let findings: Vec<Finding> = locks.chain(migrating(image)).chain(in_use(image)).chain(snapshots(image)).collect();
+    let obstacles = [migrating(image), in_use(image), snapshots(image), removed_snapshots(image), in_group(image)];
+    let is_removable = obstacles.iter().all(Option::is_none);
+    let findings: Vec<Finding> = locks.chain(obstacles.into_iter().flatten()).collect();
     let (size, snaps) = (words::bytes(image.size), words::count(image.snaps.len() as u64, "snapshot"));
     let open = match image.watchers.len() {
-        0 if image.snaps.is_empty() && image.migration.is_none() => "not in use, so it can be removed".to_owned(),
+        0 if is_removable => "not in use, so it can be removed".to_owned(),
         0 => "not in use".to_owned(),
         n => format!("in use by {}", words::count(n as u64, "client")),
     };
@@ -122,8 +128,7 @@ fn locked(image: &ImageFacts, lock: &Lock) -> Finding {
         },
         Some(w) => {
             let secs = w.timeout_seconds;
-            let text =
-                format!("will help: {secs} s after its last sign of life, the next client that writes gets the lock");
+            let text = format!("will help: within {secs} s, the next client that writes gets the lock");
             let safe = Safety::Unknown("it may only be disconnected from here, and still write".into());
             let sentence = format!("{who} at {addr} holds the lock but does not respond: it is dead or disconnected.");
             Finding {
@@ -202,24 +207,43 @@ fn in_use(image: &ImageFacts) -> Option<Finding> {
     Some(finding("image_open", Severity::Note, format!("{names} {have} the image open, so it cannot be removed.")))
 }
 
+/// By the manager: if Ceph's own `rbd flatten` is killed and run again, it can leave out an object.
+fn flatten(clone: &str) -> Advice {
+    let does = "copies the data that the clone shares with this image, which makes it independent";
+    let safe = Safety::Yes("the clone stays usable".into());
+    Advice::new(Command::manual(format!("ceph rbd task add flatten {}", quoted(clone))), does, safe)
+        .with_risk("needs space for the copy")
+}
+
+fn removed_snapshots(image: &ImageFacts) -> Option<Finding> {
+    let clones = Some(&image.clones_of_removed).filter(|clones| !clones.is_empty())?;
+    let (names, have) = (words::list(clones), words::has(clones.len()));
+    let sentence = format!("{names} {have} data in removed snapshots of the image, so it cannot be removed.");
+    let advice = clones.iter().take(COMMANDS_MAX).map(|clone| flatten(clone)).collect();
+    Some(Finding { advice, ..finding("image_clones", Severity::Note, sentence) })
+}
+
+fn in_group(image: &ImageFacts) -> Option<Finding> {
+    let group = image.group.as_ref()?;
+    let sentence = format!("The image belongs to the group {group}, so it cannot be removed.");
+    let command = Command::manual(format!("rbd group image rm {} {}", quoted(group), quoted(&image.name)));
+    let safe = Safety::No("it deletes the image's part of the group's snapshots".into());
+    let advice = vec![Advice::new(command, "takes the image out of the group", safe)];
+    Some(Finding { advice, ..finding("image_in_group", Severity::Note, sentence) })
+}
+
 fn snapshots(image: &ImageFacts) -> Option<Finding> {
     let first = image.snaps.first()?;
     let names: Vec<String> = image.snaps.iter().map(|snap| snap.name.clone()).collect();
     let clones: Vec<&String> = image.snaps.iter().flat_map(|snap| &snap.children).collect();
     let noun = if names.len() == 1 { "Snapshot" } else { "Snapshots" };
     let sentence = format!("{noun} {} must be removed before the image can be.", words::list(&names));
-    let flatten = |child: &&String| {
-        let does = "copies the data that the clone shares with this image, which makes it independent";
-        let safe = Safety::Yes("the clone stays usable".into());
-        Advice::new(Command::manual(format!("rbd flatten {}", quoted(child))), does, safe)
-            .with_risk("needs space for the copy")
-    };
     let unprotect = |snap: &Snap| {
         let command =
             Command::manual(format!("rbd snap unprotect {}", quoted(&format!("{}@{}", image.name, snap.name))));
         Advice::new(command, "allows the snapshot to be removed", Safety::Yes("it removes nothing".into()))
     };
-    let mut advice: Vec<Advice> = clones.iter().take(COMMANDS_MAX).map(flatten).collect();
+    let mut advice: Vec<Advice> = clones.iter().take(COMMANDS_MAX).map(|clone| flatten(clone)).collect();
     if clones.is_empty() {
         advice.extend(image.snaps.iter().filter(|snap| snap.protected).take(COMMANDS_MAX).map(unprotect));
         let (command, does) = match &image.snaps[..] {
@@ -303,9 +327,19 @@ mod tests {
             let report = explain_image(&ImageFacts { snaps, ..image() });
             report.findings[0].advice.iter().map(|a| a.command.text.clone()).collect::<Vec<_>>()
         };
-        assert_eq!(commands(vec![snap(&["rbd/child"])]), ["rbd flatten rbd/child"]);
+        assert_eq!(commands(vec![snap(&["rbd/child"])]), ["ceph rbd task add flatten rbd/child"]);
         assert_eq!(commands(vec![snap(&[])]), ["rbd snap unprotect rbd/disk@before", "rbd snap rm rbd/disk@before"]);
         let odd = Snap { name: "a b".to_owned(), protected: false, children: Vec::new() };
         assert_eq!(commands(vec![odd]), ["rbd snap rm 'rbd/disk@a b'"]);
+    }
+
+    #[test]
+    fn a_group_or_clones_of_a_removed_snapshot_prevent_the_removal() {
+        let cloned = ImageFacts { clones_of_removed: vec!["rbd/child".to_owned()], ..image() };
+        let grouped = ImageFacts { group: Some("rbd/all".to_owned()), ..image() };
+        for (image, command) in [(cloned, "task add flatten rbd/child"), (grouped, "group image rm rbd/all rbd/disk")] {
+            let text = explain_image(&image).to_text();
+            assert!(text.contains(command) && !text.contains("can be removed"), "{text}");
+        }
     }
 }

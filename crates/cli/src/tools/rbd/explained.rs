@@ -51,18 +51,25 @@ fn of_image(image: &Image, name: String, migration: Option<image::Migration>) ->
             .any(|(gid, cookie)| EntityName::client(*gid as i64) == w.name && *cookie == w.cookie),
         timeout_seconds: w.timeout_seconds,
     };
-    let mut snaps = Vec::new();
-    for snap in header.snaps.values().filter(|snap| snap.is_users()) {
+    let (mut snaps, mut clones_of_removed) = (Vec::new(), Vec::new());
+    for snap in header.snaps.values().filter(|snap| snap.is_users() || snap.is_in_trash()) {
         let children =
             image.children(snap.id)?.iter().map(|child| child_name(image, child)).collect::<Result<_, _>>()?;
-        snaps.push(Snap { name: snap.name.clone(), protected: snap.is_protected, children });
+        match snap.is_users() {
+            true => snaps.push(Snap { name: snap.name.clone(), protected: snap.is_protected, children }),
+            false => clones_of_removed.extend(children),
+        }
     }
+    let (map, namespace) = (image.pool().map()?, image.pool().nspace.to_string());
+    let group = image.group()?.map(|(pool, group)| path(map.pool_name(pool).unwrap_or_default(), &namespace, &group));
     Ok(ImageFacts {
         name,
         size: image.size()?,
         locks: lockers.list.into_iter().map(lock).collect(),
         watchers: watchers.iter().map(watcher).collect(),
         snaps,
+        clones_of_removed,
+        group,
         migration,
     })
 }
