@@ -31,8 +31,8 @@ struct Shares {
 
 /// Stores bypass the page cache.
 const DIRECT: &[&str] = &[];
-/// With direct I/O, without it, and with syncs that do nothing, where the test must notice the losses.
-const DISKS: &[&[&str]] = &[DIRECT, &["--no-direct"], &["--lie"]];
+/// With direct I/O, without it, on raw devices, and with syncs that do nothing, where the test must notice the losses.
+const DISKS: &[&[&str]] = &[DIRECT, &["--no-direct"], &["--disks"], &["--lie"]];
 
 /// Names of scenarios, and the simulator's flags for them.
 const SCENARIOS: &[(&str, &str)] = &[("seeds", ""), ("seeds: monitors", "--mons"), ("seeds: wide", "--wide")];
@@ -52,7 +52,7 @@ const TEST: Shares = Shares {
 const SOAK: Shares = Shares {
     clients: 240,
     crashes: 100,
-    power_cuts: 40,
+    power_cuts: 25,
     disks: DISKS,
     seeds: 130,
     from: 1000,
@@ -114,6 +114,7 @@ pub fn soak() -> Result<bool> {
             }
             crashes(&tally, SOAK);
             conforms(&tally);
+            opens_released(&tally);
         });
         in_background();
         computes(&tally, SOAK);
@@ -174,6 +175,17 @@ fn conforms(tally: &Tally) {
     match lab() {
         Some(lab) => tally.step("conformance", || conformance(&lab)),
         None => tally.skip("conformance", "the lab is not beside this checkout"),
+    };
+}
+
+/// Starts the clusters that earlier releases have left.
+fn opens_released(tally: &Tally) {
+    match lab().map(|lab| lab.join("../released")).filter(|folder| folder.exists()) {
+        Some(folder) => tally.step("released clusters", || {
+            let (folder, spirula) = (folder.display().to_string(), built(PROFILE, "spirula"));
+            run(PYTHON, &["tests/clients/released.py", &folder, "--spirula", &spirula])
+        }),
+        None => tally.skip("released clusters", "they are not beside this checkout"),
     };
 }
 
