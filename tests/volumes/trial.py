@@ -37,8 +37,8 @@ def provide() -> None:
 class Trial:
     """A cluster, its images, and a folder for the test's files."""
 
-    def __init__(self, clients: Clients, folder: Path) -> None:
-        self.clients, self.folder, self.started = clients, folder, time.time()
+    def __init__(self, clients: Clients, folder: Path, binary: str) -> None:
+        self.clients, self.folder, self.binary, self.started = clients, folder, binary, time.time()
 
     def rbd(self, *args: object) -> str:
         return self.clients.run('rbd', '-p', POOL, *args).text
@@ -73,7 +73,8 @@ def main(about: str, test: Callable[[Trial], None]) -> int:
             stack.callback(clients.remove_pool, POOL)
             clients.pool(POOL, app='rbd')
             clients.run('rbd', 'pool', 'init', POOL)
-            test(Trial(clients, Path(stack.enter_context(tempfile.TemporaryDirectory(prefix='spirula-volumes-')))))
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix='spirula-volumes-')))
+            test(Trial(clients, folder, given.spirula))
     except packages.Missing as why:
         print(f'skipped: {why}')
         return 0

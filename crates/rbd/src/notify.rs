@@ -143,6 +143,27 @@ mod tests {
     }
 
     #[test]
+    fn messages_of_the_public_corpus_are_written_as_they_were_read() {
+        let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/reference");
+        let file = std::env::var("SPIRULA_REFERENCE").unwrap_or(beside.to_owned()) + "/corpus/corpus-20.3.0.tar.xz";
+        if !std::path::Path::new(&file).is_file() {
+            return println!("skipped: {file} is not at hand");
+        }
+        let args = ["-xJOf", &file, "--wildcards", "*/librbd::watch_notify::NotifyMessage/*"];
+        let mut rest = Bytes::from(std::process::Command::new("tar").args(args).output().unwrap().stdout);
+        let mut supported = 0;
+        while !rest.is_empty() {
+            let bytes = rest.split_to(6 + u32::from_le_bytes(rest[2..6].try_into().unwrap()) as usize);
+            let message = Message::decode(bytes.clone()).unwrap();
+            if message != Message::ForOwner {
+                assert_eq!(message.encode(), bytes);
+                supported += 1;
+            }
+        }
+        assert_eq!(supported, 5);
+    }
+
+    #[test]
     fn unsupported_requests_are_recognised_and_invalid_messages_refused() {
         let resize = [7, 1, 4, 0, 0, 0, 7, 0, 0, 0];
         assert_eq!(Message::decode(Bytes::copy_from_slice(&resize)), Ok(Message::ForOwner));
