@@ -355,7 +355,11 @@ def main():
             with contextlib.ExitStack() as stack:
                 for label, of in measure_load({x: stack.enter_context(made(x, 'load')) for x in sides}, a.seconds, a.reps).items():
                     figures[label].update(of)
-        for kind, rows in (('images', bench_rbd), ('recovery', bench_recovery), ('scrub', bench_scrub)):
+        if 'images' in kinds:
+            with contextlib.ExitStack() as stack:
+                for label, of in bench_rbd.measure({x: stack.enter_context(made(x, 'images')) for x in sides}, a.seconds, a.reps).items():
+                    figures[label]['images'] = of
+        for kind, rows in (('recovery', bench_recovery), ('scrub', bench_scrub)):
             for label in sides if kind in kinds else ():
                 with made(label, kind) as cluster:
                     figures[label][kind] = rows.measure(cluster, label)
