@@ -338,9 +338,12 @@ def explain_names_who_holds_an_image(t: Context) -> None:
     assert explained() == ['image_snapshots']
     t.clients.run('rbd', 'clone', '--rbd-default-clone-format', '2', image + '@s', images.pool + '/child')
     images.ours('snap', 'rm', 'parent@s')
-    t.clients.run('rbd', 'group', 'create', images.pool + '/all')
-    t.clients.run('rbd', 'group', 'image', 'add', images.pool + '/all', image)
+    other = t.pool(app='rbd')
+    t.clients.run('rbd', 'group', 'create', other + '/all')
+    t.clients.run('rbd', 'group', 'image', 'add', other + '/all', image)
     assert explained() == ['image_clones', 'image_in_group']
+    t.clients.rados('-p', other, 'rm', 'rbd_group_directory')
+    assert explained() == ['image_clones', 'image_in_group'], 'without the name of the group'
 
 
 @contextmanager

@@ -300,7 +300,9 @@ impl Primary {
         if is_delete {
             self.recover_deletes(pg, env, soid, need)
         } else if pg.missing.contains(soid) {
-            self.revert_here(pg, env, soid, need) || self.start_pull(pg, env, soid, need, true)
+            // If we have that version, our copy is bad, and so may be the blocks that its family shares with it.
+            let partly = pg.stored_version(env.store, soid).is_ok_and(|stored| stored != Some(need));
+            self.revert_here(pg, env, soid, need) || self.start_pull(pg, env, soid, need, partly)
         } else {
             if self.start_pushes(pg, env, soid) == Pushes::Unreadable {
                 self.source_failed(pg, env, soid);

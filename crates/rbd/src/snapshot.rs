@@ -364,14 +364,20 @@ impl Image {
     /// # Errors
     /// If a pool cannot be read.
     pub fn children(&self, id: SnapId) -> Result<Vec<ChildSpec>> {
-        let mut all = old_children(&self.meta, &self.id, id)?;
+        Ok([old_children(&self.meta, &self.id, id)?, self.new_children(id)?].concat())
+    }
+
+    /// The clones that the header lists: all but those with `old_format`, which a snapshot in the trash does not have.
+    ///
+    /// # Errors
+    /// If the header cannot be read.
+    pub fn new_children(&self, id: SnapId) -> Result<Vec<ChildSpec>> {
         let oid = self.header_object();
         match self.meta.ask::<SortedSet<ChildSpec>>(&oid, "rbd", "children_list", &to_bytes(&id, 0)) {
-            Ok(children) => all.extend(children),
-            Err(ENOENT | EOPNOTSUPP) => {}
-            Err(errno) => return Err(errno),
+            Ok(children) => Ok(children.into_iter().collect()),
+            Err(ENOENT | EOPNOTSUPP) => Ok(Vec::new()),
+            Err(errno) => Err(errno),
         }
-        Ok(all)
     }
 }
 

@@ -7,6 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::device::{BlockDevice, Devices, FileDevice};
 use crate::kv;
@@ -19,9 +20,14 @@ use crate::tree::TreeBase;
 
 const NEW: &str = "kv.new";
 
-/// How many bytes have been written so far, if the store in `dir` is being converted or that was interrupted.
+/// A conversion that has written nothing for this long hangs, or was interrupted. Before it writes, it checks the old
+/// metadata, which can take minutes.
+const STALLED: Duration = Duration::from_secs(10 * 60);
+
+/// How many bytes have been written so far, if the store in `dir` is being converted.
 pub fn converted_bytes(dir: &Path) -> Option<u64> {
-    fs::metadata(dir.join(NEW)).ok().map(|file| file.len())
+    let file = fs::metadata(dir.join(NEW)).ok()?;
+    (file.modified().ok()?.elapsed().unwrap_or_default() < STALLED).then_some(file.len())
 }
 
 /// Converts the store in `dir`, which is locked.
@@ -209,8 +215,10 @@ mod tests {
                 fs::copy(done.0.join("superblock"), old.0.join("superblock")).unwrap();
             }
             assert_eq!(converted_bytes(&old.0), Some(len as u64));
+            File::open(old.0.join(NEW)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+            assert_eq!(converted_bytes(&old.0), None, "nobody waits for it any more");
             assert!(contents(&old.open().unwrap()) == expected && old.has_tree());
-            assert_eq!(converted_bytes(&old.0), None);
+            assert!(!old.0.join(NEW).exists());
         }
     }
 }

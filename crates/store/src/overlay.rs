@@ -17,18 +17,18 @@ use crate::kv::{KvBase, KvError, Table};
 use crate::scanned::{KnownRange, Scanned};
 use crate::space::Space;
 
-/// A key, and how it begins. The beginning decides most comparisons, also between objects, since it includes their hash;
-/// and unlike the key itself, it is in the tree's node, where no other cache line must be waited for.
+/// A key, and how it begins. The beginning decides most comparisons: it includes an object's hash, and the version of an
+/// entry in a PG's log. Unlike the key itself, it is in the tree's node, where no other cache line must be waited for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct RowKey<'a> {
-    start: [u64; 4],
+    start: [u64; 5],
     all: Cow<'a, [u8]>,
 }
 
 impl<'a> RowKey<'a> {
     fn new(key: impl Into<Cow<'a, [u8]>>) -> Self {
         let all = key.into();
-        let mut start = [0; 32];
+        let mut start = [0; 40];
         let len = all.len().min(start.len());
         start[..len].copy_from_slice(&all[..len]);
         let words = start.as_chunks::<8>().0;

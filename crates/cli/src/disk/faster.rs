@@ -109,7 +109,8 @@ pub(super) fn left_by(dir: &ClusterDir, osd: i32) -> Faster {
 /// a new store.
 pub(super) fn erased(data: &Path) -> Faster {
     let linked = |role: Role| Some((role, fs::canonicalize(data.join(role.link())).ok()?));
-    let is_erased = |(_, device): &(Role, PathBuf)| scan::is_blank(device);
+    let is_erased =
+        |(_, device): &(Role, PathBuf)| store::contents(device).is_ok_and(|found| found.may_be_unfinished());
     [Role::Wal, Role::Db].into_iter().filter_map(linked).filter(is_erased).collect()
 }
 

@@ -65,9 +65,9 @@ pub fn devices() -> Vec<PathBuf> {
     all.iter().filter(|name| !is_unusable(name)).map(|name| Path::new("/dev").join(name)).collect()
 }
 
-/// Whether there is nothing on a device, although an OSD's folder may link to its name.
+/// Whether there is nothing known on a device, although an OSD's folder may link to its name.
 pub fn is_blank(device: &Path) -> bool {
-    store::contents(device).is_ok_and(|found| found.may_be_unfinished())
+    matches!(store::contents(device), Ok(Contents::Nothing | Contents::DataAtEnd | Contents::Unknown(_)))
 }
 
 fn is_unusable(name: &str) -> bool {

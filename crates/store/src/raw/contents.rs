@@ -48,6 +48,8 @@ pub enum Contents {
     Nothing,
     /// Only its last mebibyte has data. An interrupted `mkfs` can leave that.
     DataAtEnd,
+    /// Other data without a known signature.
+    Unknown(&'static str),
     Store(Box<Identity>),
     /// A store of which the beginning was overwritten, by zeros or something unknown.
     OverwrittenStore(Box<Identity>),
@@ -75,7 +77,7 @@ impl fmt::Display for Contents {
                 "{identity}, of which the beginning was overwritten (`spirula store repair` restores its superblock)"
             ),
             Self::DamagedStore(why) => write!(f, "a damaged store: {why}"),
-            Self::Other(what) => f.write_str(what),
+            Self::Unknown(what) | Self::Other(what) => f.write_str(what),
         }
     }
 }
@@ -131,12 +133,12 @@ fn without_signature(device: &dyn BlockDevice) -> io::Result<Contents> {
     let is_empty = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
     device.read_at(0, &mut bytes)?;
     if !is_empty(&bytes) {
-        return Ok(Contents::Other(UNKNOWN));
+        return Ok(Contents::Unknown(UNKNOWN));
     }
     device.read_at(device.len().saturating_sub(MARGIN), &mut bytes)?;
     // The second copy of a GPT is in the last sector.
     if bytes.windows(8).step_by(512).any(|bytes| bytes == b"EFI PART") {
-        return Ok(Contents::Other("remains of a partition table (GPT)"));
+        return Ok(Contents::Unknown("remains of a partition table (GPT)"));
     }
     Ok(if is_empty(&bytes) { Contents::Nothing } else { Contents::DataAtEnd })
 }

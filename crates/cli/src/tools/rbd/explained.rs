@@ -51,17 +51,22 @@ fn of_image(image: &Image, name: String, migration: Option<image::Migration>) ->
             .any(|(gid, cookie)| EntityName::client(*gid as i64) == w.name && *cookie == w.cookie),
         timeout_seconds: w.timeout_seconds,
     };
+    let names = |children: Vec<ChildSpec>| children.iter().map(|child| child_name(image, child)).collect::<Vec<_>>();
     let (mut snaps, mut clones_of_removed) = (Vec::new(), Vec::new());
-    for snap in header.snaps.values().filter(|snap| snap.is_users() || snap.is_in_trash()) {
-        let children =
-            image.children(snap.id)?.iter().map(|child| child_name(image, child)).collect::<Result<_, _>>()?;
-        match snap.is_users() {
-            true => snaps.push(Snap { name: snap.name.clone(), protected: snap.is_protected, children }),
-            false => clones_of_removed.extend(children),
+    for snap in header.snaps.values() {
+        if snap.is_users() {
+            let children = names(image.children(snap.id)?);
+            snaps.push(Snap { name: snap.name.clone(), protected: snap.is_protected, children });
+        } else if snap.is_in_trash() {
+            clones_of_removed.extend(names(image.new_children(snap.id)?));
         }
     }
     let (map, namespace) = (image.pool().map()?, image.pool().nspace.to_string());
-    let group = image.group()?.map(|(pool, group)| path(map.pool_name(pool).unwrap_or_default(), &namespace, &group));
+    let group = match image.group() {
+        Ok(group) => group.map(|(pool, group)| path(map.pool_name(pool).unwrap_or_default(), &namespace, &group)),
+        // Its pool is gone, or our key may not read it.
+        Err(_) => Some("POOL/GROUP".to_owned()),
+    };
     Ok(ImageFacts {
         name,
         size: image.size()?,
@@ -95,9 +100,10 @@ fn of_migration(migration: &Migration) -> Result<image::Migration, Errno> {
     Ok(image::Migration { source, target, phase, progress: progress.to_owned() })
 }
 
-fn child_name(image: &Image, child: &ChildSpec) -> Result<String, Errno> {
-    let pool = image.pool().other(child.pool_id, child.pool_namespace.clone());
-    let (name, _) = directory::name_of(&pool, &child.image_id.to_string())?;
-    let pool_name = image.pool().map()?.pool_name(child.pool_id).unwrap_or_default().to_owned();
-    Ok(path(&pool_name, &child.pool_namespace.to_string(), &name))
+/// The name of a clone, or else its ID: its pool may be gone, or our key may not read it.
+fn child_name(image: &Image, child: &ChildSpec) -> String {
+    let (pool, id) = (image.pool().other(child.pool_id, child.pool_namespace.clone()), child.image_id.to_string());
+    let name = directory::name_of(&pool, &id).map_or(id, |(name, _)| name);
+    let pool_name = pool.map().ok().and_then(|map| map.pool_name(child.pool_id).map(str::to_owned));
+    path(&pool_name.unwrap_or_else(|| child.pool_id.to_string()), &child.pool_namespace.to_string(), &name)
 }
