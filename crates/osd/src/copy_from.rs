@@ -5,7 +5,7 @@
 //! OSD leads are passed on directly. Unlike Ceph, the OSD contains no general client, as nothing else needs one.
 //!
 //! Invariants:
-//! - Each request has a number of its own, and only the reply to the latest one counts.
+//! - Each piece is requested with a number of its own, and the first reply with that number counts.
 //! - Requests only read, so they can be repeated. That is done if a reply takes long, whatever the reason (a lost
 //!   message, a new primary, a PG that is peering).
 
@@ -43,7 +43,7 @@ struct Copy {
 /// Copies in progress.
 #[derive(Debug, Default)]
 pub struct Copies {
-    /// By the number of the latest request.
+    /// By the number of the request for the next piece.
     waiting: BTreeMap<u64, Copy>,
     last_tid: u64,
     /// Nothing has been requested for these yet.
@@ -106,7 +106,8 @@ impl Osd {
         let late = self.copies.waiting.iter().filter(|(_, c)| c.requested_at + REPLY_TIMEOUT <= cx.now.mono);
         for tid in late.map(|(tid, _)| *tid).collect::<Vec<_>>() {
             if let Some(copy) = self.copies.waiting.remove(&tid) {
-                self.request_piece(cx, copy);
+                // With the same number: the first reply may only be slow, and then so is every other one.
+                self.send_request(cx, tid, copy);
             }
         }
     }
@@ -116,14 +117,17 @@ impl Osd {
         self.with_pg(cx, pg, |pg, env| pg.fetched(env, token, copied));
     }
 
-    fn request_piece(&mut self, cx: &mut Cx, mut copy: Copy) {
+    fn request_piece(&mut self, cx: &mut Cx, copy: Copy) {
+        self.copies.last_tid += 1;
+        self.send_request(cx, self.copies.last_tid, copy);
+    }
+
+    fn send_request(&mut self, cx: &mut Cx, tid: u64, mut copy: Copy) {
         let Some(map) = self.maps.as_ref().map(|m| m.current().clone()) else { return };
         let Some((pgid, hash, primary)) = locate(&map, copy.fetch.source()) else {
             let copied = Copied { source: copy.fetch.source().clone(), outcome: Err(ENOENT) };
             return self.copy_done(cx, copy, copied);
         };
-        self.copies.last_tid += 1;
-        let tid = self.copies.last_tid;
         let msg = Message::new(copy.fetch.request(pgid, hash, map.epoch)).with_tid(tid);
         copy.requested_at = cx.now.mono;
         self.copies.waiting.insert(tid, copy);

@@ -182,6 +182,11 @@ impl Osd {
         defer
     }
 
+    /// Forgets the deferred pushes of a session that was lost. Their sender starts again, and they would overtake that.
+    pub(crate) fn drop_deferred_pushes(&mut self, conn: ConnId) {
+        self.recovery.deferred_pushes.retain(|(from, _)| *from != conn);
+    }
+
     /// Retries what waits for free space.
     pub(crate) fn retry_waiting_for_space(&mut self, cx: &mut Cx) {
         // Those that still do not fit are deferred again.

@@ -88,6 +88,7 @@ impl Osd {
     /// Messages in transit over a connection are lost. PGs that wait for one from an OSD ask again, and drop what they
     /// keep for a client.
     pub(crate) fn session_lost(&mut self, cx: &mut Cx, conn: ConnId, peer: EntityName) {
+        self.drop_deferred_pushes(conn);
         for id in self.pg_ids() {
             if peer.is_client() {
                 self.with_pg(cx, id, |pg, env| pg.conn_reset(env, conn));

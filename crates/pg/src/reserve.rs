@@ -288,8 +288,10 @@ impl Primary {
             {
                 self.reserve_next(pg, env);
             }
-            Some(Stage::WaitRemoteRecoveryReserved(_) | Stage::WaitRemoteBackfillReserved(_)) => (),
-            Some(Stage::Recovering | Stage::Backfilling) => (),
+            Some(Stage::WaitRemoteRecoveryReserved(_) | Stage::Recovering) => (),
+            Some(Stage::WaitRemoteBackfillReserved(_) | Stage::Backfilling) if self.backfill_targets.contains(&osd) => {
+                ()
+            }
             _ if self.backfill_targets.contains(&osd) => {
                 let kind = MBackfillReserve::RELEASE;
                 env.send_osd(osd, MBackfillReserve { pgid, query_epoch, kind, ..MBackfillReserve::default() });
@@ -538,6 +540,10 @@ impl Replica {
         if self.slot == Some(granted) {
             // The primary asks again because our answer was lost.
             return self.tell_primary(pg, env, granted, MRecoveryReserve::GRANT, MBackfillReserve::GRANT);
+        }
+        if self.slot.is_some_and(|slot| slot.for_backfill != for_backfill) {
+            // The release of that one was lost.
+            self.release_slot(env);
         }
         self.slot = Some(RemoteSlot { for_backfill, granted: false });
         env.out.push(PgOutput::ReserveRemote { priority, space });

@@ -508,6 +508,12 @@ impl<N: Node> Shell<N> {
         self.reset(ConnId(conn.0));
     }
 
+    /// Ends a session as if it had failed, and tells the node. For simulations.
+    pub fn lose_session(&mut self, conn: ConnId) {
+        self.close(conn);
+        self.reset(conn);
+    }
+
     fn reset(&mut self, conn: ConnId) {
         self.forget(conn);
         self.inbox.push_back(Input::Reset { conn });

@@ -84,12 +84,15 @@ struct Extras {
     watches: bool,
     /// Pools reach their quotas.
     quotas: bool,
+    /// Sessions between OSDs end although no map changes.
+    lost_sessions: bool,
 }
 
 impl Extras {
     fn of(seed: u64) -> Self {
         let kind = seed % 5;
-        Self { calls: matches!(kind, 0 | 1 | 4), copies: kind == 0, watches: kind == 1, quotas: kind == 4 }
+        let (calls, lost_sessions) = (matches!(kind, 0 | 1 | 4), kind == 3);
+        Self { calls, copies: kind == 0, watches: kind == 1, quotas: kind == 4, lost_sessions }
     }
 }
 
@@ -184,11 +187,15 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
         faults.reach_quotas();
     }
     for _ in 0..rng.between(4, 12) {
+        if extras.lost_sessions {
+            c.world.lose_sessions(20);
+        }
         faults.one(c, rng);
         // Often several faults overlap.
         let longest = *rng.pick(&[50, 1_000, 4_000, 15_000]);
         c.world.run_for(Duration::from_millis(rng.between(0, longest)));
     }
+    c.world.lose_sessions(0);
     faults.undo(c);
     c.heal();
     c.world.fault_rates = FaultRates::default();

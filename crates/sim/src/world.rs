@@ -145,6 +145,8 @@ pub struct World {
     invariants: Vec<Box<dyn Invariant>>,
     /// A clock has jumped, so tickets may be refused that are valid by another one.
     pub(crate) clocks_jumped: bool,
+    /// See [`Self::lose_sessions`].
+    sessions_to_lose: u64,
     pub trace: Trace,
     /// Measures what the nodes' work costs, if set.
     pub meter: Option<Meter>,
@@ -170,6 +172,7 @@ impl World {
             queue: BinaryHeap::new(),
             events: BTreeMap::new(),
             clocks_jumped: false,
+            sessions_to_lose: 0,
             next_event: 0,
             invariants: invariants::all(),
             trace: Trace::default(),

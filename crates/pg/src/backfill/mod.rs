@@ -59,11 +59,7 @@ impl Primary {
         let mut started = 0;
         let mut removals = SortedMap::new();
         let compared = self.compare_lists(pg, env, max, &mut started, &mut removals);
-        let (pgid, map_epoch) = (pg.id, pg.map.epoch);
-        for (osd, objects) in removals {
-            self.backfill.note_removed(osd, &objects);
-            env.send_osd(osd, MOSDPGBackfillRemove { pgid, map_epoch, objects });
-        }
+        self.send_removals(pg, env, removals);
         self.move_last_backfill(pg, env, true);
         match compared {
             Ok(()) => _ = self.blocked_by.remove(&pg.whoami),
@@ -76,6 +72,14 @@ impl Primary {
             }
         }
         started
+    }
+
+    fn send_removals(&mut self, pg: &PgCopy, env: &mut Env, removals: SortedMap<OsdId, Vec<(HObject, EVersion)>>) {
+        let (pgid, map_epoch) = (pg.id, pg.map.epoch);
+        for (osd, objects) in removals {
+            self.backfill.note_removed(osd, &objects);
+            env.send_osd(osd, MOSDPGBackfillRemove { pgid, map_epoch, objects });
+        }
     }
 
     /// The objects of a copy cannot be listed: tries again later. Until then, the statistics name its OSD.
@@ -104,6 +108,8 @@ impl Primary {
             match self.backfill.next(&self.peers.info) {
                 Next::List(from) => self.list_ours(pg, env, from)?,
                 Next::Ask => {
+                    // The answer confirms them.
+                    self.send_removals(pg, env, std::mem::take(removals));
                     for osd in self.backfill.scanning() {
                         self.ask_for_list(pg, env, *osd);
                     }

@@ -156,6 +156,8 @@ impl Primary {
                         self.get_log(pg, env);
                     }
                 }
+                // A repeated notify would bring back writes that comparing the logs has found to be divergent.
+                Step::GetMissing { .. } | Step::WaitUpThru if self.peers.missing.contains_key(&from) => (),
                 Step::GetLog { .. } | Step::GetMissing { .. } | Step::WaitUpThru => {
                     self.take_info(pg, env, from, &notify.info, sent);
                 }

@@ -60,7 +60,9 @@ impl Primary {
         }
         let is_bad = push.before_progress.first && self.is_bad_copy(pg, from, &push);
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
-        if push.before_progress != transfer.progress && !push.version.is_zero() {
+        // A repeated pull has two answers, and the second one may come during a later pull.
+        let is_other_version = !transfer.info.version.is_zero() && push.version != transfer.info.version;
+        if (push.before_progress != transfer.progress || is_other_version) && !push.version.is_zero() {
             return;
         }
         if push.version.is_zero() || !is_sane(&push) || is_bad {

@@ -173,6 +173,10 @@ impl Scrub {
         if let Some(run) = &self.run {
             run.resend(pg, env, osd);
         }
+        if pg.is_acting(osd) && !self.run.as_ref().is_some_and(Run::holds_slots) {
+            // The release of the last scrub's slot may be lost.
+            send_reserve(pg, env, osd, MOSDScrubReserve::RELEASE);
+        }
     }
 
     /// Handles a completed read. False if it was not one of a scrub.

@@ -8,6 +8,7 @@ use os::{Coll, Transaction};
 use shell::{Dropped, Effect, LinkId, Step};
 use types::GHObject;
 
+use super::faults::Loss;
 use super::{Event, HostId, World};
 use crate::host::{Helper, Host};
 use crate::invariants::Sent;
@@ -136,10 +137,16 @@ impl World {
     fn handle(&mut self, host: HostId, input: Input) {
         self.trace.input(self.now, &self.hosts[host].label, &input);
         let begun = self.meter.as_ref().map(|meter| meter.begin(&input));
+        let lost = self.session_to_lose(&input);
         let h = &mut self.hosts[host];
         let now = h.now(self.now);
         if let Some(shell) = &mut h.shell {
             shell.handle(now, h.disk.reader(), input, |_| {});
+            match lost {
+                Some((conn, Loss::Messages)) => shell.lose_session(conn),
+                Some((conn, Loss::Nothing)) => shell.push(Input::RemoteReset { conn }),
+                None => {}
+            }
         }
         if let (Some(meter), Some(begun)) = (&mut self.meter, begun) {
             meter.end(host, begun);

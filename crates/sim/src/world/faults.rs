@@ -2,9 +2,19 @@
 
 use std::time::Duration;
 
+use node::{ConnId, Endpoint, Input};
+
 use msgr::TxQueue;
 
 use super::{Event, HostId, World};
+
+/// What is lost when a session between OSDs ends.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Loss {
+    Messages,
+    /// So whatever is requested again is answered twice.
+    Nothing,
+}
 
 impl World {
     /// Starts a host that is down.
@@ -99,6 +109,24 @@ impl World {
                 self.break_pipe(pipe);
             }
         }
+    }
+
+    /// Some of the next messages between OSDs are the last of their sessions, until so many sessions have ended.
+    pub fn lose_sessions(&mut self, count: u64) {
+        self.sessions_to_lose = count;
+    }
+
+    /// Whether a session ends after this input. Those of writes and leases are too frequent to be chosen as often.
+    pub(super) fn session_to_lose(&mut self, input: &Input) -> Option<(ConnId, Loss)> {
+        let Input::Message { conn, via: Endpoint::Cluster, msg } = input else { return None };
+        let is_frequent = ["MOSDRepOp", "MOSDPGLease"].iter().any(|name| msg.body.name().starts_with(name));
+        if self.sessions_to_lose == 0 || !self.rng.percent(if is_frequent { 1 } else { 10 }) {
+            return None;
+        }
+        self.sessions_to_lose -= 1;
+        let loss = if self.rng.percent(50) { Loss::Messages } else { Loss::Nothing };
+        self.trace.line(self.now, "net", &format!("the session of that message ends; lost: {loss:?}"));
+        Some((*conn, loss))
     }
 
     /// Whether any hosts are separated.
