@@ -67,6 +67,24 @@ fn a_backfill_survives_that_its_target_and_its_source_die() {
 }
 
 #[test]
+fn a_backfill_survives_that_sessions_between_osds_end() {
+    let mut c = cluster(15, true);
+    c.world.trace = sim::Trace::keeping(usize::MAX);
+    c.more_writes(200);
+    for id in 0..3 {
+        c.kill_osd(id);
+        c.more_writes(200);
+        c.start_osd(id);
+        c.world.lose_sessions(30);
+        c.wait_clean();
+    }
+    c.settle();
+    for lost in ["lost: Messages", "lost: Nothing"] {
+        assert!(c.world.trace.lines().filter(|line| line.ends_with(lost)).count() > 10, "{lost}");
+    }
+}
+
+#[test]
 fn a_target_without_room_says_so_and_is_filled_when_there_is_room() {
     let mut c = cluster(14, false);
     c.more_writes(200);
