@@ -282,6 +282,7 @@ impl Primary {
     /// longer need the slot.
     pub(crate) fn reserve_again(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
         let (pgid, query_epoch) = (pg.id, pg.map.epoch);
+        let is_target = self.backfill_targets.contains(&osd);
         match self.stage() {
             Some(Stage::WaitRemoteRecoveryReserved(left) | Stage::WaitRemoteBackfillReserved(left))
                 if left.first() == Some(&osd) =>
@@ -289,10 +290,8 @@ impl Primary {
                 self.reserve_next(pg, env);
             }
             Some(Stage::WaitRemoteRecoveryReserved(_) | Stage::Recovering) => (),
-            Some(Stage::WaitRemoteBackfillReserved(_) | Stage::Backfilling) if self.backfill_targets.contains(&osd) => {
-                ()
-            }
-            _ if self.backfill_targets.contains(&osd) => {
+            Some(Stage::WaitRemoteBackfillReserved(_) | Stage::Backfilling) if is_target => (),
+            _ if is_target => {
                 let kind = MBackfillReserve::RELEASE;
                 env.send_osd(osd, MBackfillReserve { pgid, query_epoch, kind, ..MBackfillReserve::default() });
             }

@@ -12,7 +12,8 @@ use super::{Event, HostId, World};
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Loss {
     Messages,
-    /// So whatever is requested again is answered twice.
+    /// So whatever is requested again is answered twice. Only one end is told, which does not suit full disks: that end
+    /// drops the pushes that wait for space.
     Nothing,
 }
 
