@@ -14,6 +14,8 @@ Each operation has one of three outcomes, written down by the process that issue
 back), unknown (no answer when the client itself was killed). An acked one must be there once, a failed one never,
 an unknown one at most once.
 
+The pool compresses, and snapshots of it are taken and removed meanwhile. At the end, `fsck` checks each store.
+
 Each round kills every daemon at once (or, two times in five, some of them; sometimes clients too), starts them again
 and checks. kill -9 alone tests no sync, since the page cache survives it. With --tornfs the daemons' folders lie on
 a file system that keeps in memory what was not synced; after the kill the power is cut: each unsynced write is
@@ -34,6 +36,7 @@ import tempfile
 import time
 import zlib
 
+import crash_snapshots
 from cluster import Cluster, built, default_binary
 
 POOL = 'crash'
@@ -56,7 +59,9 @@ def record(tag, size):
 
 
 def filler(tag, size):
-    return random.Random(tag).randbytes(size)
+    # Every other one can be compressed.
+    zeros = size // 2 * (tag % 2)
+    return random.Random(tag).randbytes(size - zeros) + bytes(zeros)
 
 
 def version_of(tag, size):
@@ -247,8 +252,17 @@ def check(conf, ops, since):
             data = io.read(obj, io.stat(obj)[0] + 1)
         except rados.ObjectNotFound:
             data = None
-        if (data is not None) != (obj in there):
+        # A deleted object is listed as long as it has clones.
+        if (data is not None) != (obj in there) and (data is not None or not obj.startswith('full')):
             wrong.append('%s: reading and listing do not agree' % obj)
+        for name, old in crash_snapshots.versions(io, obj):
+            if obj.startswith('full'):
+                is_right = len(old) >= 12 and old == version_of(*struct.unpack_from('<QI', old))
+            else:
+                is_right = (data or b'').startswith(old)
+                parse_log(old, wrong, '%s@%s' % (obj, name))
+            if not is_right:
+                wrong.append('%s: its snapshot %s holds what it never was' % (obj, name))
         if obj.startswith('full'):
             check_full(obj, data, mine, wrong)
             continue
@@ -355,7 +369,7 @@ def crash_round(cluster, torn, rng, folder, tags, seconds):
 
 
 def crash_under(children, cluster, torn, rng, stop, seconds):
-    time.sleep(1.0 + rng.random() * seconds)
+    crash_snapshots.take_for(cluster, POOL, 1.0 + rng.random() * seconds)
     with_power = torn is not None
     if with_power or rng.random() < 0.6:
         victims = None
@@ -437,6 +451,7 @@ def main():
         if a.tornfs or a.disks:
             cluster.up()
         cluster.pool(POOL, pgs=8)
+        cluster.ask('osd', 'pool', 'set', POOL, 'compression_mode', 'aggressive')
         cluster.wait_clean()
         began = time.time()
         for n in itertools.count():
@@ -455,6 +470,7 @@ def main():
                 print('\n'.join('  ' + line for line in torn.told[-len(torn.daemons):]), flush=True)
             if wrong or last:
                 break
+        wrong = wrong or crash_snapshots.check_stores(cluster)
     except Exception as e:
         wrong = wrong or ['the cluster did not come back: %s' % e]
     finally:

@@ -254,6 +254,8 @@ pub struct PgConfig {
     pub pg_max_concurrent_snap_trims: usize,
     /// `osd_snap_trim_sleep`, or what fits the kind of disk.
     pub snap_trim_sleep: Duration,
+    /// The OSD's disk is a hard disk, or says so, as most disks of virtual machines do.
+    pub is_rotational: bool,
     /// How many ranges a recovered object may take from its clones; none if that is switched off.
     pub recover_clone_overlap_limit: usize,
     pub scrub: ScrubConfig,
@@ -319,6 +321,7 @@ impl PgConfig {
             },
             scrub: ScrubConfig::new(c),
             snap_trim_sleep: sleep(["osd_snap_trim_sleep", "osd_snap_trim_sleep_hdd", "osd_snap_trim_sleep_ssd"]),
+            is_rotational: rotational,
         }
     }
 }

@@ -10,6 +10,9 @@
 //! The queue is the map's `removed_snaps_queue` without the snapshots that this PG has already trimmed
 //! (`pg_info_t::purged_snaps`). Only the primary of a clean PG trims, with replicated writes like those of clients.
 //!
+//! Unless a pause is configured, there is one only on a hard disk under client load, in proportion to how long the
+//! round took. (Unlike Ceph, which pauses for 5 s there, and so needs hours for a snapshot of a large image.)
+//!
 //! Invariant: in every state except `NotTrimming` the PG has requested a slot from the OSD, or holds one.
 
 use std::time::Duration;
@@ -26,6 +29,10 @@ use crate::ops::{self, TrimError};
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::snap_map;
+
+/// The pause after a round on a hard disk under client load, as a multiple of the round's duration, and its limit.
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum State {
@@ -49,6 +56,8 @@ pub(crate) struct SnapTrim {
     state: State,
     /// The snapshot being trimmed. Valid from `AwaitAsyncWork` on.
     snap: SnapId,
+    /// When the writes of the last round were submitted.
+    round_began: Duration,
     /// The last attempt failed on an object that needs repair.
     error: bool,
 }
@@ -79,6 +88,15 @@ impl SnapTrim {
     /// Whether [`Primary::trim_some`] has anything to do now.
     pub fn is_runnable(&self, now: Now) -> bool {
         self.state == State::AwaitAsyncWork || self.next_wakeup().is_some_and(|at| at <= now.mono)
+    }
+
+    /// How long to pause after the round that ends now.
+    fn pause(&self, env: &Env) -> Duration {
+        let (cfg, now) = (&env.cfg, env.now.mono);
+        match cfg.snap_trim_sleep.is_zero() && cfg.is_rotational && env.scrubs.has_client_load(now) {
+            true => (now.saturating_sub(self.round_began) * PAUSE_FACTOR).min(PAUSE_MAX),
+            false => cfg.snap_trim_sleep,
+        }
     }
 
     /// The lock of a head has been released.
@@ -177,7 +195,7 @@ impl Primary {
         if self.trim.error || !self.can_trim(pg) {
             return self.pause_trimming(pg, env);
         }
-        let sleep = env.cfg.snap_trim_sleep;
+        let sleep = self.trim.pause(env);
         self.trim.state = match sleep.is_zero() {
             true => State::AwaitAsyncWork,
             false => State::WaitTrimTimer { until: env.now.mono + sleep },
@@ -219,6 +237,7 @@ impl Primary {
     fn trim_clones(&mut self, pg: &mut PgCopy, env: &mut Env, clones: &[HObject]) {
         let mut in_flight = SortedSet::new();
         let mut next = None;
+        self.trim.round_began = env.now.mono;
         for clone in clones {
             let head = clone.head();
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.

@@ -237,6 +237,15 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.next_map(|inc, map| inc.set_flags(map, types::osdmap_flag::NOSNAPTRIM, on));
         }
         ["snap_sleep", secs] => c.cfg.snap_trim_sleep = Duration::from_secs(num(secs) as u64),
+        // With the defaults for that kind of disk.
+        ["hard_disks"] => {
+            let cfg = pg::PgConfig::for_disk(&types::options::Config::daemon(), 1, true);
+            (c.cfg.snap_trim_sleep, c.cfg.is_rotational) = (cfg.snap_trim_sleep, cfg.is_rotational);
+        }
+        ["client_load"] => {
+            let (map, now) = (c.map(), c.now);
+            c.with_env(primary, &map, |_, env| env.scrubs.client_served(now));
+        }
         ["flag", name, on] => {
             let flag = types::osdmap_flag::NAMES.iter().find(|(_, n)| n == name).expect("a flag").0;
             let on = *on == "on";
