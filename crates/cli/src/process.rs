@@ -23,6 +23,8 @@ const POLL: Duration = Duration::from_millis(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the progress of a conversion is shown.
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
+/// How long a daemon may take to start once it has converted its store.
+const AFTER_CONVERSION: Duration = Duration::from_secs(30);
 
 /// The time by which a daemon must have started. It moves on while the daemon converts its store.
 struct StartDeadline {
@@ -38,7 +40,7 @@ impl StartDeadline {
     fn has_passed(&mut self, dir: &ClusterDir, daemon: &Daemon) -> bool {
         let now = Instant::now();
         if let Some(progress) = osd_folder::conversion(dir, daemon) {
-            self.at = self.at.max(now + 10 * PROGRESS_EVERY);
+            self.at = self.at.max(now + AFTER_CONVERSION);
             if now >= self.shown + PROGRESS_EVERY {
                 self.shown = now;
                 crate::say!("{progress}");

@@ -123,6 +123,14 @@ impl Image {
         Ok(Some((group.pool_id, name.to_string())))
     }
 
+    /// Whether the image is in a group. Unlike [`Self::group`], this needs no access to the group's pool.
+    ///
+    /// # Errors
+    /// As [`Self::header`].
+    pub fn is_in_group(&self) -> Result<bool> {
+        Ok(group_of(&self.meta, &self.header_object())?.is_some())
+    }
+
     /// The selected snapshot.
     ///
     /// # Errors

@@ -65,7 +65,7 @@ fn of_image(image: &Image, name: String, migration: Option<image::Migration>) ->
     let group = match image.group() {
         Ok(group) => group.map(|(pool, group)| path(map.pool_name(pool).unwrap_or_default(), &namespace, &group)),
         // Its pool is gone, or our key may not read it.
-        Err(_) => Some("POOL/GROUP".to_owned()),
+        Err(_) => image.is_in_group()?.then(|| "POOL/GROUP".to_owned()),
     };
     Ok(ImageFacts {
         name,
