@@ -307,7 +307,13 @@ impl Committer {
         let waiting: u64 = locked(&self.queue).items.iter().map(|q| log_bytes(&q.record)).sum();
         let mut wal = locked(&self.wal);
         wal.set_to_come(waiting + self.shared.freeze_bytes() + self.shared.record_max() as u64);
-        wal.would_grow(body_len(batch))
+        let (grows, goes_round) = (wal.would_grow(body_len(batch)), wal.would_go_round(body_len(batch)));
+        drop(wal);
+        if goes_round {
+            // The overlay must not outgrow what is left of the log, even if the file system has space again by then.
+            self.shared.write_state().freeze();
+        }
+        grows
     }
 
     fn oldest_frozen(&self) -> Option<Arc<Overlay>> {

@@ -59,6 +59,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn allocated(&self) -> u64 {
         self.len()
     }
+    /// How much more it can occupy; `None` if writes beyond that wait for space, or there is no limit.
+    fn room_to_grow(&self) -> Option<u64> {
+        None
+    }
     /// Extends the device with zeros, or truncates it.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Appends `n` bytes to `out`, or nothing on an error. Large reads may bypass the cache.

@@ -292,10 +292,8 @@ impl Shared {
         let used = allocated + internal_metadata + reserve(self.size);
         let (mut total, mut available) = (self.size, self.size.saturating_sub(used));
         if let Some(space) = self.space() {
-            // Free blocks that have been written before need no new space on the file system.
-            let left = (space.free + space.data).saturating_sub(allocated + space.metadata_to_come);
             total = total.min(space.total);
-            available = if space.is_full { 0 } else { available.min(left).min(total) };
+            available = if space.is_full { 0 } else { available.min(space.left(allocated)).min(total) };
         }
         // No data fits on the device for metadata, but it counts (Ceph: `BlueStore::_get_statfs_overall`).
         let (db_size, db_used) = self.devices.layout.db_space();
@@ -312,6 +310,15 @@ impl Shared {
             omap_allocated: 0,
             compressed: data.compressed,
         }
+    }
+
+    /// Whether more of what the file system has left waits for a checkpoint than can be written now. [`Self::statfs`]
+    /// promises both.
+    pub fn is_most_space_quarantined(&self) -> bool {
+        let Some(space) = self.space() else { return false };
+        let state = self.read_state();
+        let quarantined = state.pending_free * BLOCK;
+        quarantined > 0 && quarantined > space.left(state.alloc.lock().used_by_data() * BLOCK)
     }
 
     /// All blocks that are still free. [`Self::statfs`] reports less, since log and metadata count as used there; but a

@@ -361,9 +361,16 @@ impl Store {
     /// As [`Store::submit`].
     pub fn submit_held(&self, token: u64, txn: &Transaction) -> Result<(), SubmitError> {
         let packed = self.reader.shared.pack(txn);
+        let reclaim = || self.committer.reclaim(!self.threads.is_empty()).map_err(SubmitError::Failed);
+        if self.reader.shared.is_most_space_quarantined() {
+            reclaim()?;
+        }
         match self.try_submit(token, txn, &packed) {
-            Err(SubmitError::NoSpace { .. }) if self.reader.shared.read_state().pending_free > 0 => {
-                self.committer.reclaim(!self.threads.is_empty()).map_err(SubmitError::Failed)?;
+            Err(SubmitError::NoSpace { .. }) => {
+                // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
+                if self.reader.shared.read_state().pending_free > 0 {
+                    reclaim()?;
+                }
                 self.try_submit(token, txn, &packed)
             }
             other => other,

@@ -66,6 +66,14 @@ pub struct VolumeSpace {
     pub is_full: bool,
 }
 
+impl VolumeSpace {
+    /// What is left for data if so many bytes are in use. Free blocks that have been written before need no new space on
+    /// the file system.
+    pub fn left(&self, used: u64) -> u64 {
+        (self.free + self.data).saturating_sub(used + self.metadata_to_come)
+    }
+}
+
 const SHARERS_FRESH: Duration = Duration::from_secs(5);
 /// How often a waiting write is retried.
 const RETRY: Duration = Duration::from_millis(100);

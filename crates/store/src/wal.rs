@@ -304,6 +304,11 @@ impl Wal {
         self.file.fixed_len.load(Ordering::Relaxed) && self.reaches_beyond(self.place(len), len)
     }
 
+    /// Whether a batch with this many bytes of records would be put at the ring's beginning.
+    pub fn would_go_round(&self, body_len: usize) -> bool {
+        self.place(batch_len(body_len)) != self.head
+    }
+
     /// The end of the zeros that follow a batch which ends at `end`.
     fn padded(&self, pos: u64, end: u64) -> u64 {
         let round = pos / self.file.ring * self.file.ring;

@@ -353,6 +353,14 @@ pub fn claim(free: &mut Allocator, ranges: impl IntoIterator<Item = Range<u64>>)
 }
 
 impl BlockDevice for Segments {
+    fn room_to_grow(&self) -> Option<u64> {
+        let free = |space: SharedAllocator| {
+            let space = space.lock();
+            (space.blocks() - space.used()) / self.segment * self.segment * BLOCK
+        };
+        Some([Role::Db, Role::Block].into_iter().filter_map(|on| self.space(on)).map(free).sum())
+    }
+
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
         let len = self.len();
         if off + buf.len() as u64 > len {

@@ -101,6 +101,11 @@ impl Cells {
         blob
     }
 
+    /// The bytes of all cells in use.
+    pub fn used(&self) -> u64 {
+        self.0.iter().filter(|used| **used).count() as u64 * CELL
+    }
+
     /// The end of the last cell in use.
     pub fn end(&self) -> u64 {
         self.0.iter().rposition(|used| *used).map_or(0, |last| (last as u64 + 1) * CELL)

@@ -464,10 +464,17 @@ impl Writer {
             if version.runs[at].phase == Phase::Growing {
                 let is_oldest = at + 1 == version.runs.len();
                 let bytes = added * if is_oldest { MERGED_PER_BYTE_OLDEST } else { MERGED_PER_BYTE };
-                at = self.merge_into(version, at, bytes)?;
+                at = self.merge_into(version, at, bytes.min(self.room_to_merge()))?;
             }
         }
         Ok(())
+    }
+
+    /// How much a merge may write. What it replaces is free only after the commit, and that must not fail: the replay of
+    /// the log would fail, too. Half is left for gaps, for the end of the last segment, and for what the commit writes.
+    fn room_to_merge(&self) -> usize {
+        let Some(room) = self.device.room_to_grow() else { return usize::MAX };
+        ((room + self.device.allocated().saturating_sub(self.cells.used())) / 2) as usize
     }
 
     /// Moves rows to a growing run from those before it; returns where these begin.

@@ -177,3 +177,44 @@ fn a_short_log_takes_all_that_waits_when_the_file_system_runs_low() {
     space.set_used_by_others(52 << 20);
     assert_eq!(store.commit_step().unwrap().last(), Some(&last));
 }
+
+#[test]
+fn what_was_deleted_makes_room_on_a_full_file_system_at_once() {
+    let (disk, space) = SimDisk::within(48 << 20);
+    // Nothing else leads to a checkpoint.
+    let superblock = Superblock { size: 1 << 30, wal_ring: 16 << 20, ..superblock() };
+    let options = Options { overlay_bytes: 64 << 20, ..options() };
+    let store = Store::open_devices(disk.devices(), options, "sim", &superblock).unwrap();
+    let run = |txn: &Transaction| {
+        store.submit(0, txn).unwrap();
+        store.commit_step().unwrap();
+    };
+    run(&first_txn());
+    let fill =
+        |from: u64| (from..).take_while(|_| available(&store) > 2 * OBJECT as u64).map(|n| run(&write(n))).count();
+    let written = fill(0) as u64;
+    space.set_used_by_others(u64::MAX);
+    (0..written).for_each(|n| run(&remove(n)));
+    assert!(fill(1000) as u64 > written * 3 / 4);
+}
+
+#[test]
+fn a_log_that_went_round_early_goes_on_when_the_file_system_has_space_again() {
+    for low_for in (100..800).step_by(100) {
+        let (disk, space) = SimDisk::within(1 << 30);
+        let superblock = Superblock { size: 1 << 30, wal_ring: 64 << 20, ..superblock() };
+        let options = Options { overlay_bytes: 64 << 20, ..options() };
+        space.set_used_by_others(960 << 20);
+        let store = Store::open_devices(disk.devices(), options, "sim", &superblock).unwrap();
+        store.submit(0, &first_txn()).unwrap();
+        let data = Bytes::from(vec![7; 16 << 10]);
+        for n in 0..low_for + 1100 {
+            if n == low_for {
+                space.set_used_by_others(0);
+            }
+            let op = TxOp::Write { coll: Coll::Meta, oid: object(n % 8), off: 0, data: data.clone(), fadvise: 0 };
+            store.submit(n, &Transaction { ops: vec![op] }).unwrap();
+            store.commit_step().unwrap_or_else(|e| panic!("low for {low_for} writes, at {n}: {e}"));
+        }
+    }
+}
