@@ -241,6 +241,13 @@ impl Waiting {
         queues.flat_map(OpQueue::iter).chain(self.for_commit.values().flatten())
     }
 
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut ClientOp> {
+        let queues = [&mut self.ready, &mut self.for_map, &mut self.for_active, &mut self.for_readable].into_iter();
+        let queues = queues.chain([&mut self.for_scrub, &mut self.for_room]);
+        let queues = queues.chain(self.for_object.values_mut()).chain(self.for_lock.values_mut());
+        queues.flat_map(OpQueue::iter_mut).chain(self.for_commit.values_mut().flatten())
+    }
+
     fn retain(&mut self, keep: impl Fn(&ClientOp) -> bool) {
         let queues = [&mut self.ready, &mut self.for_map, &mut self.for_active, &mut self.for_readable];
         queues.into_iter().chain([&mut self.for_scrub, &mut self.for_room]).for_each(|l| l.retain(&keep));
@@ -518,7 +525,7 @@ impl Primary {
             return self.serve_op(pg, env, op);
         }
         // It goes behind those that came first, whatever they will have to wait for next.
-        if pg.waiting.is_lock_wanted(&head) {
+        if pg.waiting.is_lock_wanted(&head) || self.trim.awaits(&head) {
             op.delayed(env.now, "waiting for rw locks");
             return pg.waiting.for_lock.entry(head).or_default().push(op);
         }

@@ -22,6 +22,10 @@ impl OpQueue {
         self.0.iter()
     }
 
+    pub fn iter_mut(&mut self) -> vec_deque::IterMut<'_, ClientOp> {
+        self.0.iter_mut()
+    }
+
     pub fn push(&mut self, op: ClientOp) {
         let at = match injected_bugs::has(Bug::OvertakenWrite) {
             true => self.0.len(),

@@ -48,7 +48,7 @@ impl Pg {
                 peer
             }));
         }
-        out.with("info", pg.info.dump())
+        out.with("info", types::PgInfo { stats: self.reported_stat(), ..pg.info.clone() }.dump())
             .with("peer_info", Dump::arr("info", peers))
             .with("recovery_state", Dump::arr("state", self.states()))
             .with("scrubber", self.dump_scrub())

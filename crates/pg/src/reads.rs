@@ -34,6 +34,11 @@ struct PendingRead {
 }
 
 impl Reads {
+    /// All ops that wait for data.
+    pub fn ops_mut(&mut self) -> impl Iterator<Item = &mut ClientOp> {
+        self.ops.values_mut().map(|read| &mut read.op).chain(self.copies.values_mut())
+    }
+
     /// Takes one result. Gives the op if it was the last.
     fn take_finished(
         &mut self,

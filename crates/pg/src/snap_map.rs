@@ -125,7 +125,8 @@ impl SnapMap {
 
     /// Applies a log entry, if it concerns a clone (Ceph: `PG::update_snap_map`).
     pub fn note_entry(&mut self, e: &LogEntry) {
-        if !e.soid.is_snap() || e.is_error() {
+        // A reverted clone keeps the snapshots that it has here, or gets them when it is recovered.
+        if !e.soid.is_snap() || e.is_error() || e.is_lost_revert() {
             return;
         }
         let snaps = if e.is_delete() { Vec::new() } else { e.snaps() };
@@ -183,6 +184,11 @@ impl SnapMap {
         if !self.submitted.is_empty() {
             self.submitted.retain(|_, (t, _)| *t > token);
         }
+    }
+
+    /// Whether the store shows all changes.
+    pub fn is_stored(&self) -> bool {
+        self.pending.is_empty() && self.submitted.is_empty()
     }
 
     /// The current snapshots of a clone.

@@ -18,6 +18,7 @@
 use std::time::Duration;
 
 use node::{Level, Now};
+use os::ReadError;
 use sorted::SortedSet;
 use types::{HObject, IntervalSet, OsdReqId, SnapId, osdmap_flag, pg_state};
 
@@ -33,6 +34,8 @@ use crate::snap_map;
 /// The pause after a round on a hard disk under client load, as a multiple of the round's duration, and its limit.
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How many snapshots without clones are purged in one step, after one that is trimmed.
+const EMPTY_SNAPS_MAX: usize = 100;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum State {
@@ -56,6 +59,8 @@ pub(crate) struct SnapTrim {
     state: State,
     /// The snapshot being trimmed. Valid from `AwaitAsyncWork` on.
     snap: SnapId,
+    /// The head whose lock the next round needs. Clients' operations on it wait until then.
+    awaited: Option<HObject>,
     /// When the writes of the last round were submitted.
     round_began: Duration,
     /// The last attempt failed on an object that needs repair.
@@ -99,6 +104,11 @@ impl SnapTrim {
         }
     }
 
+    /// Whether operations on a head have to wait. Otherwise a busy object could keep us waiting for ever.
+    pub fn awaits(&self, head: &HObject) -> bool {
+        self.awaited.as_ref() == Some(head)
+    }
+
     /// The lock of a head has been released.
     pub fn unlocked(&mut self, head: &HObject) {
         if matches!(&self.state, State::WaitRWLock(h) if h == head) {
@@ -112,6 +122,22 @@ impl Pg {
     pub fn snap_trim_reserved(&mut self, env: &mut Env) {
         if self.as_primary(env, Primary::snap_trim_reserved).is_none() {
             env.out.push(PgOutput::CancelSnapTrim);
+        }
+    }
+}
+
+impl PgCopy {
+    /// At most `max` of the clones that belong to a snapshot.
+    fn clones_of(&self, env: &Env, snap: SnapId, max: usize) -> Result<Vec<HObject>, ReadError> {
+        let pgid = self.id.pgid;
+        snap_map::next_to_trim(env.store, pgid, pgid.split_bits(self.pool.pg_num), snap, max)
+    }
+
+    /// Writes ignore the snapshots in the map's queue. Those that leave it must not get a clone from an older write:
+    /// nobody would trim it.
+    fn forget_snaps_of_waiting_ops(&mut self, purged: &IntervalSet) {
+        for op in self.waiting.iter_mut().chain(self.reads.ops_mut()) {
+            op.msg.snaps.retain(|snap| !purged.contains(*snap));
         }
     }
 }
@@ -139,6 +165,7 @@ impl Primary {
             pg.stat_changed(env);
         }
         let Some(purged) = map.new_purged_snaps.get(&pool) else { return };
+        pg.forget_snaps_of_waiting_ops(purged);
         pg.info.purged_snaps.subtract(purged);
         // Another primary of this PG may have trimmed them.
         self.trim.queue.subtract(purged);
@@ -174,9 +201,17 @@ impl Primary {
 
     /// Releases the slot and keeps the queue.
     fn pause_trimming(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        self.stop_awaiting(pg);
         if self.trim.state != State::NotTrimming {
             env.out.push(PgOutput::CancelSnapTrim);
             self.set_trim_state(pg, env, State::NotTrimming);
+        }
+    }
+
+    /// Lets the operations go on that waited behind us, at the end of the current call.
+    fn stop_awaiting(&mut self, pg: &mut PgCopy) {
+        if let Some(head) = self.trim.awaited.take() {
+            self.requeue_for_lock(pg, &head);
         }
     }
 
@@ -212,9 +247,9 @@ impl Primary {
             self.kick_snap_trim(pg, env);
             return false;
         }
+        self.stop_awaiting(pg);
         let (snap, max) = (self.trim.snap, env.cfg.pg_max_concurrent_snap_trims.max(1));
-        let bits = pg.id.pgid.split_bits(pg.pool.pg_num);
-        match snap_map::next_to_trim(env.store, pg.id.pgid, bits, snap, max) {
+        match pg.clones_of(env, snap, max) {
             Ok(clones) if clones.is_empty() => self.snap_trimmed(pg, env),
             Ok(clones) => self.trim_clones(pg, env, &clones),
             Err(e) => self.trim_failed(pg, env, format!("cannot read the clones of snapshot {snap}: {e}")),
@@ -222,11 +257,17 @@ impl Primary {
         self.trim.is_runnable(env.now)
     }
 
-    /// The snapshot has no clones any longer.
+    /// The snapshot has no clones any longer. Most PGs have none for the next ones either, and these need no turn of
+    /// their own.
     fn snap_trimmed(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        let snap = self.trim.snap;
-        self.trim.queue.erase(snap, 1);
-        pg.info.purged_snaps.insert_one(snap);
+        let mut trimmed = Some(self.trim.snap);
+        for _ in 0..=EMPTY_SNAPS_MAX {
+            let Some(snap) = trimmed else { break };
+            self.trim.queue.erase(snap, 1);
+            pg.info.purged_snaps.insert_one(snap);
+            let is_empty = |snap: &SnapId| pg.clones_of(env, *snap, 1).is_ok_and(|clones| clones.is_empty());
+            trimmed = self.trim.queue.range_start().filter(|_| pg.snap_map.is_stored()).filter(is_empty);
+        }
         pg.dirty.info = true;
         self.share_info(pg, env);
         // Let other PGs trim before our next snapshot.
@@ -236,14 +277,14 @@ impl Primary {
 
     fn trim_clones(&mut self, pg: &mut PgCopy, env: &mut Env, clones: &[HObject]) {
         let mut in_flight = SortedSet::new();
-        let mut next = None;
+        let mut locked = None;
         self.trim.round_began = env.now.mono;
         for clone in clones {
             let head = clone.head();
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.
             let yields = !in_flight.is_empty() && pg.waiting.is_lock_wanted(&head);
             if yields || !pg.contexts.try_lock(&head, Lock::Write) {
-                next = Some(State::WaitRWLock(head));
+                locked = Some(head);
                 break;
             }
             match self.trim_clone(pg, env, clone) {
@@ -271,10 +312,13 @@ impl Primary {
                 }
             };
         }
-        match next {
+        match locked {
             _ if !in_flight.is_empty() => self.set_trim_state(pg, env, State::WaitRepops(in_flight)),
             _ if self.trim.error => self.pause_trimming(pg, env),
-            Some(state) => self.set_trim_state(pg, env, state),
+            Some(head) => {
+                self.trim.awaited = Some(head.clone());
+                self.set_trim_state(pg, env, State::WaitRWLock(head));
+            }
             None => (),
         }
     }

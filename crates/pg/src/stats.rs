@@ -4,7 +4,7 @@
 use node::Now;
 use sorted::{SortedMap, SortedSet};
 use types::pg_state as flag;
-use types::{OsdId, PgShard, PgStat};
+use types::{IntervalSet, OsdId, PgShard, PgStat};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
@@ -54,7 +54,14 @@ impl Pg {
         let s = &mut self.pg.info.stats;
         s.reported_epoch = self.pg.map.epoch;
         s.reported_seq += 1;
-        Some(s.clone())
+        Some(self.reported_stat())
+    }
+
+    /// The statistics as of the last refresh, with what only reports have.
+    pub(crate) fn reported_stat(&self) -> PgStat {
+        // The monitor accepts only so many at once.
+        let purged_snaps = self.pg.info.purged_snaps.iter().take(PURGED_INTERVALS_MAX).collect();
+        PgStat { purged_snaps, ..self.pg.info.stats.clone() }
     }
 
     pub(crate) fn refresh_stat(&mut self, now: Now) {
@@ -80,8 +87,8 @@ impl Pg {
         s.avail_no_missing = seen.complete;
         s.object_location_counts = seen.locations;
         s.snaptrimq_len = seen.snaptrimq_len;
-        // The monitor accepts only so many at once.
-        s.purged_snaps = self.pg.info.purged_snaps.iter().take(PURGED_INTERVALS_MAX).collect();
+        // These statistics travel with every write, so only reports have them. Older builds stored them.
+        s.purged_snaps = IntervalSet::new();
         let sum = &mut s.stats.sum;
         sum.num_object_copies = sum.num_objects * copies;
         sum.num_objects_missing_on_primary = missing;

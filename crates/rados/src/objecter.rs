@@ -209,6 +209,10 @@ impl Objecter {
         self.map = map;
         self.end_stale_sessions(out);
         for (tid, pending) in &mut self.ops {
+            // By the time that a write arrives, the OSDs may have forgotten them, and would make a clone that stays.
+            if let Some(removed) = self.map.new_removed_snaps.get(&pending.op.pool) {
+                pending.op.snapc.snaps.retain(|snap| !removed.contains(*snap));
+            }
             match pending.target.update(&pending.op, &self.map) {
                 Change::PoolGone => {
                     if pending.check == PoolCheck::Exists {
@@ -525,5 +529,36 @@ fn message(p: &Pending, hobj: HObject, map_epoch: Epoch) -> MOSDOp {
         retry_attempt: p.attempts,
         features: features::ALL,
         ..MOSDOp::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use messages::Body;
+    use osdmap::Incremental;
+    use types::{SnapContext, UTime};
+
+    use super::*;
+    use crate::testing::{first_map, peer};
+
+    #[test]
+    fn a_write_that_waits_forgets_snapshots_that_are_removed() {
+        let (mut objecter, mut out) = (Objecter::new(Endpoint::Public, 7, None), vec![]);
+        let mut map = first_map(|_| ());
+        objecter.advance(Arc::new(map.clone()), false, &mut out);
+        let snapc = SnapContext { seq: 3, snaps: vec![3, 2] };
+        let op = ObjectOp { snapc, ..ObjectOp::new(1, "o").create(false) };
+        objecter.submit(Now { mono: Duration::from_secs(1), wall: UTime::default() }, op, &mut out);
+        let mut inc = Incremental::after(&map);
+        inc.new_removed_snaps.entry(1).or_default().insert_one(3);
+        map.apply(&inc).expect("it follows");
+        objecter.advance(Arc::new(map), false, &mut out);
+        objecter.connected(ConnId(1), &peer(EntityName::osd(0)));
+        objecter.set_ready(&mut out);
+        let snaps = |output| match output {
+            Output::Send { msg: Message { body: Body::MOSDOp(m), .. }, .. } => Some(m.snaps),
+            _ => None,
+        };
+        assert_eq!(out.into_iter().filter_map(snaps).collect::<Vec<_>>(), [[2]]);
     }
 }
