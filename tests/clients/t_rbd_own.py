@@ -475,3 +475,48 @@ def qemu_img_converts_to_and_from_an_image_over_nbd(t: Context) -> None:
         images.debian('export', 'disk', folder + '/debians')
         with open(folder + '/debians', 'rb') as f:
             assert f.read() == data
+
+
+@test
+def new_images_follow_the_options_of_their_pool(t: Context) -> None:
+    i, data = Images(t), Images(t)
+    for name, value in (('data_pool', data.pool), ('features', 'layering'), ('order', '20'), ('clone_format', '2')):
+        t.clients.run('rbd', 'config', 'pool', 'set', i.pool, 'rbd_default_' + name, value)
+    shapes = []
+    for name, program in (('ours', i.ours), ('debian', i.debian)):
+        program('create', '--size', '4M', name)
+        program('snap', 'create', name + '@s')
+        program('clone', name + '@s', f'{i.pool}/{name}-clone')
+        infos = [json.loads(i.debian('info', '--format', 'json', image).text) for image in (name, name + '-clone')]
+        shapes.append([(info['data_pool'], info['features'], info['order']) for info in infos])
+    assert shapes[0] == shapes[1], shapes
+
+
+@test
+def a_pool_has_either_images_or_snapshots_of_its_own(t: Context) -> None:
+    with_images, with_snapshots = t.pool(app='rbd'), t.pool(app='rbd')
+    assert native(t, 'rbd', '-p', with_images, 'create', '--size', '4M', 'disk').rc == 0
+    assert t.clients.run('rados', '-p', with_images, 'mksnap', 's', rc=None).rc != 0
+    t.clients.run('rados', '-p', with_snapshots, 'mksnap', 's')
+    create = ('rbd', '-p', with_snapshots, 'create', '--size', '4M', 'disk')
+    assert native(t, *create).rc == t.clients.run(*create, rc=None).rc != 0
+
+
+@test
+def a_client_that_keeps_the_lock_snapshots_resizes_and_flattens_for_us(t: Context) -> None:
+    import rbd
+    i = Images(t)
+    i.debian('create', '--size', '8M', 'base')
+    i.debian('bench', '--io-type', 'write', '--io-total', '1M', 'base')
+    i.debian('snap', 'create', 'base@s')
+    i.debian('clone', '--rbd-default-clone-format', '2', 'base@s', i.pool + '/disk')
+    with t.rados().open_ioctx(i.pool) as io, rbd.Image(io, 'disk') as disk:
+        disk.lock_acquire(rbd.RBD_LOCK_MODE_EXCLUSIVE)
+        disk.write(b'first', 0)
+        i.ours('snap', 'create', 'disk@s')
+        disk.write(b'later', 0)
+        i.ours('resize', '--size', '12M', 'disk')
+        i.ours('flatten', 'disk')
+        assert disk.is_exclusive_lock_owner() and disk.size() == 12 * MIB and disk.overlap() == 0
+    assert i.ours('export', 'disk@s', '-').out.startswith(b'first')
+    i.is_whole('disk')

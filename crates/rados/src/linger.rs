@@ -183,7 +183,9 @@ impl Lingers {
                 }
             }
             (Kind::Watch { .. }, Step::Ping) => self.send(now, cookie, Step::Reconnect, to),
-            (Kind::Watch { registered: true, .. }, _) if matches!(errno, errno::ENOTCONN | errno::ENOENT) => {
+            (Kind::Watch { registered: true, .. }, _)
+                if matches!(errno, errno::ENOTCONN | errno::ENOENT | errno::EBLOCKLISTED) =>
+            {
                 self.by_cookie.remove(&cookie);
                 self.events.push_back(Event::WatchLost { cookie, errno });
             }

@@ -103,12 +103,20 @@ impl Pool {
         !matches!(self.cluster.call(Request::Map), Reply::Map(map) if !map.pools.contains_key(&self.id))
     }
 
+    pub(crate) fn is_blocklisted(&self) -> bool {
+        self.is_blocklisted.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_blocklisted(&self) {
+        self.is_blocklisted.store(true, Ordering::Release);
+    }
+
     pub(crate) fn object(&self, oid: impl Into<ByteStr>) -> ObjectOp {
         ObjectOp::new(self.id, oid).in_namespace(self.nspace.clone())
     }
 
     pub(crate) fn run(&self, op: ObjectOp) -> Result<OpReply> {
-        if op.is_write() && self.is_blocklisted.load(Ordering::Acquire) {
+        if op.is_write() && self.is_blocklisted() {
             return Err(errno::EBLOCKLISTED);
         }
         // The flag is only valid for writes.
@@ -118,7 +126,7 @@ impl Pool {
             other => Err(errno_of(&other)),
         };
         if matches!(result, Err(errno::EBLOCKLISTED)) {
-            self.is_blocklisted.store(true, Ordering::Release);
+            self.note_blocklisted();
         }
         result
     }
@@ -131,6 +139,20 @@ impl Pool {
     /// Calls a method of class `rbd` that changes the object.
     pub(crate) fn change(&self, oid: &str, method: &str, input: &[u8]) -> Result<()> {
         self.run(self.object(oid).call("rbd", method, input, true)).map(drop)
+    }
+
+    /// Makes sure that images in this pool can have snapshots: from now on, the pool itself can have none (Ceph:
+    /// `ValidatePoolRequest`). EINVAL if it has had one.
+    pub(crate) fn reserve_for_image_snaps(&self) -> Result<()> {
+        let is_reserved = |map: &OsdMap| map.pools.get(&self.id).is_some_and(|pool| pool.is_unmanaged_snaps_mode());
+        if matches!(self.cluster.call(Request::Map), Reply::Map(map) if is_reserved(&map)) {
+            return Ok(());
+        }
+        match self.new_snap().and_then(|snap| self.free_snap(snap)) {
+            // This key can take no snapshots anyway.
+            Err(errno::EPERM) => Ok(()),
+            done => done,
+        }
     }
 
     /// Allocates the ID of a self-managed snapshot.

@@ -78,7 +78,8 @@ fn new_id(pool: &Pool) -> String {
 /// Creates an empty image, and returns its ID.
 ///
 /// # Errors
-/// EEXIST if the name is taken; EINVAL, EDOM or ENOSYS if the options are invalid or not supported.
+/// EEXIST if the name is taken; EINVAL, EDOM or ENOSYS if the options are invalid or not supported; EINVAL
+/// if the pool for its data has snapshots of its own.
 pub fn create(pool: &Pool, name: &str, size: u64, options: &CreateOptions) -> Result<String> {
     let (features, layout, data_pool) = checked(pool, size, options)?;
     // An image of the old format has no entry in the directory.
@@ -87,6 +88,7 @@ pub fn create(pool: &Pool, name: &str, size: u64, options: &CreateOptions) -> Re
         Err(ENOENT) | Ok(_) => {}
         Err(errno) => return Err(errno),
     }
+    pool.other(data_pool.unwrap_or(pool.id), pool.nspace.clone()).reserve_for_image_snaps()?;
     loop {
         let id = new_id(pool);
         match directory::add(pool, name, &id) {

@@ -6,12 +6,12 @@
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
-use std::sync::{PoisonError, RwLock};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use cls::rbd::features;
 use rados::ObjectOp;
-use types::errno::{EBUSY, EINVAL, ENOENT};
+use types::errno::{EBUSY, EINVAL, ENODEV, ENOENT};
 use types::{SNAP_HEAD, SnapContext, SnapId};
 
 use crate::cluster::Result;
@@ -80,7 +80,7 @@ impl Image {
     pub(crate) fn read_at(&self, snap: SnapId, offset: u64, buf: &mut [u8]) -> Result<bool> {
         match self.read_as_known(snap, offset, buf) {
             // The image may no longer need its parent, and that may be gone. Without a watch, we do not learn of this.
-            Err(ENOENT) if self.has_other_origin(snap)? => {
+            Err(ENOENT | ENODEV) if self.has_other_origin(snap)? => {
                 buf.fill(0);
                 self.read_as_known(snap, offset, buf)
             }
@@ -134,7 +134,9 @@ impl Image {
         }
         let op = self.data.object(state.header.data_object(no)).read(offset, buf.len() as u64);
         let data = match self.data.run(ObjectOp { snap, ..op }) {
-            Err(ENOENT) => return Ok(false),
+            Err(ENOENT) if self.data.exists() => return Ok(false),
+            // The data is lost with its pool. Zeros would pass for a good copy.
+            Err(ENOENT) => return Err(ENODEV),
             read => read?.data(0),
         };
         // Objects may be shorter than the object size.
@@ -162,9 +164,11 @@ impl Image {
     /// # Errors
     /// EINVAL beyond the end of the image; EROFS if the image is read-only, or another client keeps its lock.
     pub fn write(&self, offset: u64, data: &Bytes) -> Result<()> {
-        self.change(offset, data.len() as u64, |piece, at| {
-            let at = at as usize;
-            Change::Write { offset: piece.start, data: data.slice(at..at + (piece.end - piece.start) as usize) }
+        let state = self.state_to_change(offset, data.len() as u64)?;
+        state.header.layout.pieces(offset, data.len() as u64).try_for_each(|piece| {
+            let at = (piece.at - offset) as usize;
+            let data = data.slice(at..at + piece.len as usize);
+            self.change_object(&state, piece.object, &Change::Write { offset: piece.offset, data })
         })
     }
 
@@ -173,21 +177,19 @@ impl Image {
     /// # Errors
     /// As [`Self::write`].
     pub fn zero(&self, offset: u64, len: u64) -> Result<()> {
-        self.change(offset, len, |piece, _| Change::Zero(piece))
+        let state = self.state_to_change(offset, len)?;
+        let mut ranges = state.header.layout.ranges(offset, len);
+        ranges.try_for_each(|(object, range)| self.change_object(&state, object, &Change::Zero(range)))
     }
 
-    /// Calls `change` for each affected object, with the range in the object and its position in the request.
-    fn change(&self, offset: u64, len: u64, change: impl Fn(Range<u64>, u64) -> Change) -> Result<()> {
+    /// Prepares for a change of a range.
+    fn state_to_change(&self, offset: u64, len: u64) -> Result<RwLockReadGuard<'_, State>> {
         let state = self.writable_state()?;
         if offset.checked_add(len).is_none_or(|end| end > state.header.size) {
             return Err(EINVAL);
         }
         self.update_mtime();
-        for piece in state.header.layout.pieces(offset, len) {
-            let range = piece.offset..piece.offset + piece.len;
-            self.change_object(&state, piece.object, &change(range, piece.at - offset))?;
-        }
-        Ok(())
+        Ok(state)
     }
 
     fn guard(&self, no: u64) -> &RwLock<()> {

@@ -9,6 +9,7 @@ use crate::data::Change;
 use crate::header::Header;
 use crate::image::{Image, Writer};
 use crate::mirror;
+use crate::notify::Operation;
 use crate::remove::{drop_unused_parent, leave_parent};
 use crate::snapshot::missing_is_fine;
 use crate::work::{Progress, each};
@@ -40,6 +41,9 @@ impl Image {
     }
 
     fn copy_parent(&self, progress: Progress<'_>) -> Result<()> {
+        if self.acquire_or_delegate(Operation::Flatten, progress)? {
+            return Ok(());
+        }
         let count = {
             let header = &self.writable_state()?.header;
             check_parent(header)?;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGua
 
 use cls::rbd::features;
 use denc::{ByteStr, to_bytes};
-use types::errno::{ENOENT, EOPNOTSUPP, ERESTART, EROFS};
+use types::errno::{EBLOCKLISTED, ENOENT, EOPNOTSUPP, ERESTART, EROFS};
 use types::{PoolId, SNAP_HEAD, SnapId};
 
 use crate::cluster::{Pool, Result};
@@ -157,6 +157,10 @@ impl Image {
 
     /// For reading.
     pub(crate) fn state(&self) -> Result<RwLockReadGuard<'_, State>> {
+        // Another client writes the image now, so our object map would show holes where there is data.
+        if self.meta.is_blocklisted() {
+            return Err(EBLOCKLISTED);
+        }
         if self.is_stale.load(Ordering::Acquire) {
             drop(self.state_mut()?);
         }
@@ -224,7 +228,7 @@ impl Image {
     }
 
     /// Whether we own the lock, if the image needs one.
-    fn can_write(&self, state: &State) -> Result<bool> {
+    pub(crate) fn can_write(&self, state: &State) -> Result<bool> {
         if self.snap != SNAP_HEAD || self.owner.is_none() || state.header.has(features::NON_PRIMARY) {
             return Err(EROFS);
         }

@@ -7,6 +7,9 @@
 //! stripe_count 3, two units per object:   object 0: a d   1: b e   2: c f   3: g j   …
 //! ```
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 /// [`Self::new`] checks the values, so that calculations cannot overflow or divide by zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layout {
@@ -85,6 +88,19 @@ impl Layout {
             let piece = (at < end).then(|| layout.piece(at, end))?;
             at += piece.len;
             Some(piece)
+        })
+    }
+
+    /// The objects that a range of the image touches, each with its part of it. An object's pieces of it are adjacent.
+    pub fn ranges(&self, offset: u64, len: u64) -> impl Iterator<Item = (u64, Range<u64>)> + use<> {
+        let (layout, period, end) = (*self, self.period(), offset + len);
+        (offset / period..end.div_ceil(period)).flat_map(move |set| {
+            let (from, to) = (offset.max(set * period), end.min((set + 1).saturating_mul(period)));
+            let mut ranges = BTreeMap::new();
+            for Piece { object, offset, len, .. } in layout.pieces(from, to - from) {
+                ranges.entry(object).or_insert(offset..offset).end = offset + len;
+            }
+            ranges
         })
     }
 

@@ -23,6 +23,7 @@
 
 mod clone;
 mod cluster;
+mod config;
 mod create;
 mod data;
 mod deep_copy;
@@ -51,11 +52,14 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod trim;
+#[cfg(test)]
+mod with_others;
 mod work;
 
 pub use clone::{CloneOptions, clone};
 pub use cls::rbd::{ChildSpec, SnapshotNamespace, features};
 pub use cluster::{Cluster, Errno, Pool, Result};
+pub use config::PoolOptions;
 pub use create::{CreateOptions, create};
 pub use header::{Header, Snap, flag};
 pub use image::{Image, Writer};

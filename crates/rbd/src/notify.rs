@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use denc::{DecodeError, Decoder, Encoder};
+use cls::rbd::SnapshotNamespace;
+use denc::{ByteStr, DecodeError, Decoder, Encoder};
 
 /// How long to wait for the replies of watchers (Ceph: `Notifier::NOTIFY_TIMEOUT`).
 pub const TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,14 +26,82 @@ pub enum Message {
     /// Writers should flush and pause for a snapshot, until [`Self::Unquiesce`].
     Quiesce(ClientId, u64),
     Unquiesce(ClientId, u64),
-    /// The lock's owner should copy the data of a migration. The number identifies the request.
-    Migrate(ClientId, u64),
+    /// The lock's owner should run an operation. The number identifies the request.
+    Run(ClientId, u64, Operation),
     /// How far the owner has got with a client's request: the completed and the total amount.
     Progress(ClientId, u64, u64, u64),
     /// The owner has completed a client's request, with this result: 0 or a negative errno.
     Complete(ClientId, u64, i32),
-    /// A maintenance operation that the lock's owner should run for the sender, such as resizing.
+    /// Any other operation that the lock's owner should run for the sender.
     ForOwner,
+}
+
+/// What we may ask the lock's owner to do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Operation {
+    /// Copies the data of a migration.
+    Migrate,
+    Flatten,
+    Resize {
+        size: u64,
+        may_shrink: bool,
+    },
+    /// `flags`: bits of [`snap_flag`].
+    SnapCreate {
+        name: ByteStr,
+        namespace: SnapshotNamespace,
+        flags: u64,
+    },
+}
+
+/// `SNAP_CREATE_FLAG_*`.
+pub mod snap_flag {
+    pub const SKIP_QUIESCE: u64 = 1 << 1;
+    pub const IGNORE_QUIESCE_ERROR: u64 = 1 << 2;
+}
+
+impl Operation {
+    /// With the op, and the request's ID at its place.
+    fn encode(&self, e: &mut Encoder, client: ClientId, request: u64) {
+        let id = |e: &mut Encoder| [client.gid, client.watch, request].into_iter().for_each(|n| e.u64(n));
+        match self {
+            Self::Migrate | Self::Flatten => {
+                e.u32(if *self == Self::Migrate { op::MIGRATE } else { op::FLATTEN });
+                id(e);
+            }
+            Self::Resize { size, may_shrink } => {
+                e.u32(op::RESIZE);
+                e.u64(*size);
+                id(e);
+                e.bool(*may_shrink);
+            }
+            Self::SnapCreate { name, namespace, flags } => {
+                e.u32(op::SNAP_CREATE);
+                e.put(name);
+                e.put(namespace);
+                id(e);
+                e.u64(*flags);
+            }
+        }
+    }
+
+    fn decode(op: u32, d: &mut Decoder) -> Result<Message, DecodeError> {
+        let id = |d: &mut Decoder| Ok::<_, DecodeError>((ClientId { gid: d.u64()?, watch: d.u64()? }, d.u64()?));
+        let ((client, request), operation) = match op {
+            op::MIGRATE => (id(d)?, Self::Migrate),
+            op::FLATTEN => (id(d)?, Self::Flatten),
+            op::RESIZE => {
+                let size = d.u64()?;
+                (id(d)?, Self::Resize { size, may_shrink: d.bool()? })
+            }
+            op::SNAP_CREATE => {
+                let (name, namespace) = d.get()?;
+                (id(d)?, Self::SnapCreate { name, namespace, flags: d.u64()? })
+            }
+            _ => return Ok(Message::ForOwner),
+        };
+        Ok(Message::Run(client, request, operation))
+    }
 }
 
 mod op {
@@ -42,6 +111,9 @@ mod op {
     pub const HEADER_UPDATE: u32 = 3;
     pub const ASYNC_PROGRESS: u32 = 4;
     pub const ASYNC_COMPLETE: u32 = 5;
+    pub const FLATTEN: u32 = 6;
+    pub const RESIZE: u32 = 7;
+    pub const SNAP_CREATE: u32 = 8;
     pub const MIGRATE: u32 = 16;
     pub const QUIESCE: u32 = 18;
     pub const UNQUIESCE: u32 = 19;
@@ -59,7 +131,7 @@ impl Message {
                 Self::RequestLock(client) => (op::REQUEST_LOCK, Some(client)),
                 Self::Quiesce(client, _) => (op::QUIESCE, Some(client)),
                 Self::Unquiesce(client, _) => (op::UNQUIESCE, Some(client)),
-                Self::Migrate(client, _) => (op::MIGRATE, Some(client)),
+                Self::Run(client, request, operation) => return operation.encode(e, *client, *request),
                 Self::Progress(client, ..) => (op::ASYNC_PROGRESS, Some(client)),
                 Self::Complete(client, ..) => (op::ASYNC_COMPLETE, Some(client)),
                 Self::HeaderUpdate | Self::ForOwner => (op::HEADER_UPDATE, None),
@@ -72,7 +144,7 @@ impl Message {
             match self {
                 // `force`.
                 Self::RequestLock(_) => e.bool(false),
-                Self::Quiesce(_, request) | Self::Unquiesce(_, request) | Self::Migrate(_, request) => e.u64(*request),
+                Self::Quiesce(_, request) | Self::Unquiesce(_, request) => e.u64(*request),
                 Self::Progress(_, request, done, of) => [request, done, of].into_iter().for_each(|n| e.u64(*n)),
                 Self::Complete(_, request, result) => {
                     e.u64(*request);
@@ -100,10 +172,10 @@ impl Message {
                 op::HEADER_UPDATE => Self::HeaderUpdate,
                 op::QUIESCE => Self::Quiesce(client(d)?, d.u64()?),
                 op::UNQUIESCE => Self::Unquiesce(client(d)?, d.u64()?),
-                op::MIGRATE => Self::Migrate(client(d)?, d.u64()?),
                 op::ASYNC_PROGRESS => Self::Progress(client(d)?, d.u64()?, d.u64()?, d.u64()?),
                 op::ASYNC_COMPLETE => Self::Complete(client(d)?, d.u64()?, d.i32()?),
-                _ => Self::ForOwner,
+                // Older clients send fewer fields.
+                _ => Operation::decode(op, d).unwrap_or(Self::ForOwner),
             })
         })
     }
@@ -136,7 +208,8 @@ mod tests {
         assert_eq!(read_response(&response(-30)), Some(-30));
         let all =
             [Message::AcquiredLock(id), Message::ReleasedLock(id), Message::Quiesce(id, 9), Message::Unquiesce(id, 9)];
-        let of_requests = [Message::Migrate(id, 9), Message::Progress(id, 9, 3, 4), Message::Complete(id, 9, -22)];
+        let of_requests =
+            [Message::Run(id, 9, Operation::Migrate), Message::Progress(id, 9, 3, 4), Message::Complete(id, 9, -22)];
         for message in all.into_iter().chain(of_requests).chain([Message::RequestLock(id), Message::HeaderUpdate]) {
             assert_eq!(Message::decode(message.encode()), Ok(message));
         }
@@ -160,7 +233,7 @@ mod tests {
                 supported += 1;
             }
         }
-        assert_eq!(supported, 5);
+        assert_eq!(supported, 6);
     }
 
     #[test]

@@ -18,13 +18,15 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cls::rbd::features;
 use rados::{Event, Request};
-use types::errno::{EBUSY, EEXIST, EINVAL, EIO, ENOENT, ENOTCONN, EOPNOTSUPP, ERESTART, EROFS, ETIMEDOUT};
+use types::errno::{
+    EBLOCKLISTED, EBUSY, EEXIST, EINVAL, EIO, ENOENT, ENOTCONN, EOPNOTSUPP, ERESTART, EROFS, ETIMEDOUT,
+};
 use types::{EntityName, ObjListWatchResponse, SNAP_HEAD, WatchItem};
 
 use crate::cluster::{Pool, Result, decoded};
 use crate::image::{Image, State};
 use crate::lock::{self, Locker, WRITERS_TAG};
-use crate::notify::{ClientId, Message, read_response, response};
+use crate::notify::{ClientId, Message, Operation, read_response, response};
 use crate::object_map::{ObjectMap, map_object};
 use crate::work::Progress;
 
@@ -204,6 +206,8 @@ impl Image {
         let (events_in, events) = channel();
         let watch = image.meta.cluster().watch(image.meta.object(image.header_object()), events_in)?;
         let owner = image.owner()?;
+        // Nobody has told us of changes before this, such as a new snapshot.
+        image.is_stale.store(true, Ordering::Release);
         // Together with `end_watch`, which does this in the opposite order, this ends every watch.
         owner.watch.store(watch, Ordering::SeqCst);
         if owner.is_closed.load(Ordering::SeqCst) {
@@ -257,9 +261,10 @@ impl Image {
             let mut watch = 0;
             owner.wait(WATCH_TIMEOUT, |_| {
                 watch = owner.watch.load(Ordering::Acquire);
-                watch != 0
+                watch != 0 || self.meta.is_blocklisted()
             });
             match watch {
+                0 if self.meta.is_blocklisted() => return Err(EBLOCKLISTED),
                 0 => return Err(ENOTCONN),
                 // It may just have been lost: then this acquires nothing.
                 _ => self.acquire_as(owner, watch)?,
@@ -359,6 +364,25 @@ impl Image {
     /// Asks the client that owns the lock to copy the data of a migration, and waits for it. Returns `false` if we must
     /// do it ourselves, because no client owns the lock, or it cannot do this, or has released the lock.
     pub(crate) fn delegate_migration(&self, progress: Progress<'_>) -> Result<bool> {
+        match self.delegate(Operation::Migrate, progress) {
+            // There is nothing left to copy.
+            Err(EINVAL) => Ok(true),
+            done => done,
+        }
+    }
+
+    /// Acquires the lock and returns `false`. If its owner keeps it, as `rbd-nbd map --exclusive` does, that client runs the
+    /// operation instead.
+    pub(crate) fn acquire_or_delegate(&self, operation: Operation, progress: Progress<'_>) -> Result<bool> {
+        let is_ready = self.can_write(&*self.state()?)?;
+        match if is_ready { Ok(()) } else { self.acquire() } {
+            Err(EROFS) if self.delegate(operation, progress)? => Ok(true),
+            acquired => acquired.map(|()| false),
+        }
+    }
+
+    /// Whether the lock's owner has run the operation.
+    fn delegate(&self, operation: Operation, progress: Progress<'_>) -> Result<bool> {
         let owner = self.owner()?;
         if owner.is_owner.load(Ordering::Acquire) || !self.header()?.has(features::EXCLUSIVE_LOCK) {
             return Ok(false);
@@ -371,15 +395,16 @@ impl Image {
         let id = u64::from(self.meta.cluster().random());
         let delegated = Delegated { id, progress: (0, 1), result: None, reported_at: Instant::now() };
         owner.update(|news| news.delegated = Some(delegated));
-        let done = self.wait_for_owner(owner, id, progress);
+        let done = self.wait_for_owner(owner, id, operation, progress);
+        self.is_stale.store(true, Ordering::Release);
         owner.update(|news| news.delegated = None);
         done
     }
 
-    fn wait_for_owner(&self, owner: &Owner, id: u64, progress: Progress<'_>) -> Result<bool> {
+    fn wait_for_owner(&self, owner: &Owner, id: u64, operation: Operation, progress: Progress<'_>) -> Result<bool> {
         let releases = owner.news().releases;
         let me = self.client_id(owner.watch.load(Ordering::Acquire));
-        let result = self.meta.notify(&self.header_object(), Message::Migrate(me, id).encode())?;
+        let result = self.meta.notify(&self.header_object(), Message::Run(me, id, operation).encode())?;
         if result.replies.acks.iter().find_map(|(_, reply)| read_response(reply)) != Some(0) {
             return Ok(false);
         }
@@ -392,8 +417,7 @@ impl Image {
             let has_released = news.releases != releases;
             drop(news);
             match delegated.result.map(i32::abs) {
-                // EINVAL: there is nothing left to copy.
-                Some(0 | EINVAL) => return Ok(true),
+                Some(0) => return Ok(true),
                 Some(ERESTART | ETIMEDOUT) => return Ok(false),
                 Some(errno) => return Err(errno),
                 None if has_released || delegated.reported_at.elapsed() > REQUEST_TIMEOUT => return Ok(false),
@@ -456,7 +480,7 @@ impl Image {
                 owner.update_delegated(id, |delegated| delegated.result = Some(result));
             }
             // The client will then request the lock, and perform the operation itself.
-            Ok(Message::ForOwner | Message::Migrate(..)) if is_owner => return response(-EOPNOTSUPP),
+            Ok(Message::ForOwner | Message::Run(..)) if is_owner => return response(-EOPNOTSUPP),
             _ => {}
         }
         Bytes::new()
@@ -472,12 +496,21 @@ fn listen(image: &Weak<Image>, events: &Receiver<Event>) {
                 let reply = Image::handle_notify(&image, payload);
                 image.meta.cluster().call(Request::NotifyAck { cookie, notify_id, reply });
             }
-            Event::WatchLost { .. } => {
+            Event::WatchLost { errno, .. } => {
+                if errno == EBLOCKLISTED {
+                    image.meta.note_blocklisted();
+                }
                 Image::watch_lost(&image);
                 // Retry until this succeeds, or the image is closed or removed.
-                while !matches!(Image::begin_watch(&image), Ok(()) | Err(ENOENT)) && Arc::strong_count(&image) > 1 {
-                    std::thread::sleep(RETRY);
+                while !image.meta.is_blocklisted() && Arc::strong_count(&image) > 1 {
+                    match Image::begin_watch(&image) {
+                        Ok(()) | Err(ENOENT) => break,
+                        Err(EBLOCKLISTED) => image.meta.note_blocklisted(),
+                        Err(_) => std::thread::sleep(RETRY),
+                    }
                 }
+                // Writes wait for the watch.
+                image.owner.iter().for_each(|owner| owner.update(|_| ()));
                 return;
             }
             Event::Log(_) => {}

@@ -5,14 +5,11 @@ use std::time::Duration;
 
 use cls::rbd::{ChildSpec, GroupSpec, SnapshotInfo, SnapshotNamespace, TrashSpec, features};
 use denc::{ByteStr, to_bytes};
-use sorted::SortedMap;
-use types::errno::{
-    EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EPERM, EROFS,
-};
+use types::errno::{EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EROFS};
 use types::{PoolId, SNAP_HEAD, UTime};
 
-use crate::clone::metadata_of;
 use crate::cluster::{Errno, Pool, Result};
+use crate::config::PoolOptions;
 use crate::directory::{self, CHILDREN, TRASH, source, state};
 use crate::header::{Header, Snap, object_name};
 use crate::image::{Image, Writer};
@@ -38,18 +35,9 @@ impl Keep {
     /// # Errors
     /// If the pool's options cannot be read.
     pub fn configured<'a>(pool: &Pool, configured: impl Fn(&str) -> Option<&'a str>) -> Result<Self> {
-        let of_pool =
-            metadata_of(&pool.other(pool.id, ByteStr::default()), "rbd_info").or_else(|errno| match errno {
-                // A key for one namespace may not be allowed to read them.
-                ENOENT | EPERM => Ok(SortedMap::new()),
-                errno => Err(errno),
-            })?;
-        let value = |name: &str| {
-            let own =
-                of_pool.get(format!("conf_{name}").as_bytes()).map(|value| String::from_utf8_lossy(value).into_owned());
-            let text = own.or_else(|| configured(name).map(str::to_owned))?;
-            types::options::find(name)?.check(&text).ok()
-        };
+        let of_pool = PoolOptions::read(pool)?;
+        let value =
+            |name: &str| types::options::find(name)?.check(of_pool.get(name).or_else(|| configured(name))?).ok();
         let is_set = |name| value(name).is_some_and(|value| value == "true");
         let seconds = value("rbd_move_to_trash_on_remove_expire_seconds").and_then(|value| value.parse().ok());
         Ok(Self {
@@ -261,7 +249,10 @@ fn remove_journal(pool: &Pool, id: &str) -> Result<()> {
 /// Removes the data of an image without snapshots.
 pub(crate) fn empty(image: &Image, progress: Progress<'_>) -> Result<()> {
     let mut state = image.writable_state_mut()?;
-    image.trim(&mut state, 0, progress)?;
+    let is_data_pool_gone = image.data.id != image.meta.id && !image.meta.map()?.pools.contains_key(&image.data.id);
+    if !is_data_pool_gone {
+        image.trim(&mut state, 0, progress)?;
+    }
     detach_parent(image, &state.header)
 }
 

@@ -7,6 +7,7 @@ use types::errno::EINVAL;
 
 use crate::cluster::Result;
 use crate::image::{Image, State};
+use crate::notify::Operation;
 use crate::object_map::OBJECTS_MAX;
 use crate::work::Progress;
 
@@ -14,6 +15,9 @@ impl Image {
     /// # Errors
     /// EINVAL if the image would shrink and `may_shrink` is not set, or if its object map does not support this size.
     pub fn resize(&self, size: u64, may_shrink: bool, progress: Progress<'_>) -> Result<()> {
+        if self.acquire_or_delegate(Operation::Resize { size, may_shrink }, progress)? {
+            return Ok(());
+        }
         let mut state = self.writable_state_mut()?;
         if size < state.header.size && !may_shrink {
             return Err(EINVAL);

@@ -11,6 +11,7 @@ use crate::data::Change;
 use crate::directory::CHILDREN;
 use crate::header::{Snap, flag};
 use crate::image::{Image, State};
+use crate::notify::{Operation, snap_flag};
 use crate::object_map::{self, ObjectMap, map_object};
 use crate::work::{Progress, each};
 use crate::{lock, remove};
@@ -62,24 +63,39 @@ impl Image {
         if self.header()?.snap_named(name).is_some() {
             return Err(EEXIST);
         }
-        let mut state = self.writable_state_mut()?;
-        if state.header.snap_named(name).is_some() {
-            return Err(EEXIST);
+        let flags = match quiesce {
+            Quiesce::Skip => snap_flag::SKIP_QUIESCE,
+            Quiesce::Try => snap_flag::IGNORE_QUIESCE_ERROR,
+            Quiesce::Must => 0,
+        };
+        let operation = Operation::SnapCreate { name: name.into(), namespace: namespace.clone(), flags };
+        if self.acquire_or_delegate(operation, &crate::quiet)? {
+            return Ok(());
         }
         let request = u64::from(self.meta.cluster().random());
+        // Not while we hold the state: a client may need the lock to flush.
         let paused = if quiesce == Quiesce::Skip { Ok(()) } else { self.quiesce(request, true) };
         let result = match (paused, quiesce) {
             (Err(errno), Quiesce::Must) => Err(errno),
-            _ => self.add_snap(&mut state, name, namespace),
+            _ => self.add_snap_now(name, namespace),
         };
-        self.drop_unused_snaps(&mut state);
+        // Before clients resume: without an exclusive lock, only this tells them of the snapshot.
+        self.notify_change();
         if quiesce != Quiesce::Skip {
             // If this fails, clients resume after a timeout.
             let _ = self.quiesce(request, false);
         }
-        drop(state);
-        self.notify_change();
         result
+    }
+
+    fn add_snap_now(&self, name: &str, namespace: &SnapshotNamespace) -> Result<()> {
+        let mut state = self.writable_state_mut()?;
+        if state.header.snap_named(name).is_some() {
+            return Err(EEXIST);
+        }
+        let added = self.add_snap(&mut state, name, namespace);
+        self.drop_unused_snaps(&mut state);
+        added
     }
 
     /// How many snapshots users may create, if there is a limit.

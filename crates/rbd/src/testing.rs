@@ -130,6 +130,14 @@ impl Fake {
         inner.watches.retain(|_, w| w.client != client);
     }
 
+    /// Like [`Self::kill`], and the client learns of it from its watches.
+    pub fn shut_out(&self, client: u64) {
+        for (cookie, watch) in self.lock().watches.iter().filter(|(_, watch)| watch.client == client) {
+            let _ = watch.events.send(Event::WatchLost { cookie: *cookie, errno: EBLOCKLISTED });
+        }
+        self.kill(client);
+    }
+
     /// The client is alive after all, and its blocklist entry has expired.
     pub fn forgive(&self, client: u64) {
         self.lock().dead.remove(&client);

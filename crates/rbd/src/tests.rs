@@ -785,3 +785,20 @@ fn usage_counts_what_each_snapshot_changed() {
         assert_eq!(then.used(0, false), Ok(OBJECT + 10), "{name}");
     }
 }
+
+#[test]
+fn zeroing_removes_the_objects_of_a_striped_image() {
+    let fake = Arc::new(Fake::default());
+    let pool = fake.pool(10);
+    let options = CreateOptions { stripe_unit: OBJECT / 8, stripe_count: 3, ..small() };
+    create(&pool, "disk", 9 * OBJECT, &options).expect("created");
+    let image = Writer::open(&pool, "disk").expect("open");
+    image.write(0, &Bytes::from(vec![1; 9 * OBJECT as usize])).expect("written");
+    image.zero(700, 6 * OBJECT).expect("zeroed");
+    assert_eq!(
+        contents(&image),
+        [vec![1; 700], vec![0; 6 * OBJECT as usize], vec![1; 3 * OBJECT as usize - 700]].concat()
+    );
+    // The second set, and the last object of the first.
+    assert_eq!(fake.names().iter().filter(|name| name.starts_with("rbd_data.")).count(), 5);
+}

@@ -1,6 +1,6 @@
 //! Creates, changes and removes images and their snapshots.
 
-use ::rbd::{CloneOptions, CreateOptions, Keep, Pool, Writer, lock, remove_or_keep};
+use ::rbd::{CloneOptions, CreateOptions, Keep, Pool, PoolOptions, Writer, lock, remove_or_keep};
 use types::errno::{EBUSY, EEXIST, EINVAL, EMLINK, ENOENT, ENOTEMPTY, EXDEV};
 
 use super::options::invalid;
@@ -9,24 +9,42 @@ use super::show::group_path;
 use super::spec::{Snap, Spec, Which};
 use super::{Ctx, Failure, Result, failed};
 
+/// The configuration for new images in a pool.
+struct Defaults<'a> {
+    ctx: &'a Ctx,
+    of_pool: PoolOptions,
+}
+
+impl<'a> Defaults<'a> {
+    fn of(ctx: &'a Ctx, pool: &Pool) -> Result<Self> {
+        let of_pool =
+            PoolOptions::read(pool).map_err(|errno| failed("error reading the options of the pool", errno))?;
+        Ok(Self { ctx, of_pool })
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.of_pool.get(name).or_else(|| self.ctx.config(name)).filter(|value| !value.is_empty())
+    }
+}
+
 /// The options of a new image.
 pub(super) fn create_options(ctx: &Ctx, pool: &Pool) -> Result<CreateOptions> {
     let o = &ctx.o;
     if o.number("image-format")?.is_some_and(|format| format != 2) {
         return Err(invalid("rbd: format 1 images can no longer be created; omit --image-format"));
     }
-    let default = CreateOptions::default();
-    let configured = |name: &str| ctx.config(name).and_then(types::options::parse_size);
+    let (default, defaults) = (CreateOptions::default(), Defaults::of(ctx, pool)?);
+    let configured = |name: &str| defaults.get(name).and_then(types::options::parse_size);
     let features = match o.features()? {
         Some(features) => features,
-        None => ctx.config("rbd_default_features").map_or(Ok(default.features), default_features)?,
+        None => defaults.get("rbd_default_features").map_or(Ok(default.features), default_features)?,
     };
     Ok(CreateOptions {
         order: o.order()?.or(configured("rbd_default_order").map(|n| n as u8)).unwrap_or(default.order),
         features: o.without_single_client(features),
         stripe_unit: o.bytes("stripe-unit")?.or(configured("rbd_default_stripe_unit")).unwrap_or(0),
         stripe_count: o.number("stripe-count")?.or(configured("rbd_default_stripe_count")).unwrap_or(0),
-        data_pool: data_pool(ctx, pool)?,
+        data_pool: data_pool(&defaults, pool)?,
     })
 }
 
@@ -40,8 +58,9 @@ fn default_features(text: &str) -> Result<u64> {
     all.ok_or_else(|| invalid(format!("rbd: unknown feature in rbd_default_features: '{text}'")))
 }
 
-fn data_pool(ctx: &Ctx, pool: &Pool) -> Result<Option<types::PoolId>> {
-    let Some(name) = ctx.o.value("data-pool").or_else(|| ctx.config("rbd_default_data_pool")) else { return Ok(None) };
+fn data_pool(defaults: &Defaults<'_>, pool: &Pool) -> Result<Option<types::PoolId>> {
+    let name = defaults.ctx.o.value("data-pool").or_else(|| defaults.get("rbd_default_data_pool"));
+    let Some(name) = name else { return Ok(None) };
     let found = Pool::open(pool.cluster().clone(), name, "");
     found.map(|pool| Some(pool.id)).map_err(|errno| failed(format!("error opening data pool '{name}'"), errno))
 }
@@ -94,19 +113,20 @@ pub(super) fn clone(ctx: &mut Ctx) -> Result<()> {
         (None, None) => None,
         (unit, count) => Some((unit.unwrap_or(0), count.unwrap_or(0))),
     };
+    let defaults = Defaults::of(ctx, &pool)?;
     let options = CloneOptions {
         order: ctx.o.order()?,
         features: features.map(|f| ctx.o.without_single_client(f)),
         striping,
-        data_pool: data_pool(ctx, &pool)?,
-        old_format: is_old_format(ctx, &pool).map_err(error)?,
+        data_pool: data_pool(&defaults, &pool)?,
+        old_format: is_old_format(&defaults, &pool).map_err(error)?,
     };
     ::rbd::clone(&parent, &snap, &pool, &to.image, &options).map(drop).map_err(error)
 }
 
 /// `rbd_default_clone_format`; by default, the old format as long as the cluster allows clients that know no other.
-fn is_old_format(ctx: &Ctx, pool: &Pool) -> ::rbd::Result<bool> {
-    match ctx.config("rbd_default_clone_format") {
+fn is_old_format(defaults: &Defaults<'_>, pool: &Pool) -> ::rbd::Result<bool> {
+    match defaults.get("rbd_default_clone_format") {
         Some("1") => Ok(true),
         Some("2") => Ok(false),
         _ => {
