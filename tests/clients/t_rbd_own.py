@@ -515,6 +515,9 @@ def a_client_that_keeps_the_lock_snapshots_resizes_and_flattens_for_us(t: Contex
         disk.write(b'first', 0)
         i.ours('snap', 'create', 'disk@s')
         disk.write(b'later', 0)
+        for command in ('create', 'rm'):
+            i.ours('snap', command, 'disk@gone')
+        assert [snap['name'] for snap in disk.list_snaps()] == ['s']
         i.ours('resize', '--size', '12M', 'disk')
         i.ours('flatten', 'disk')
         assert disk.is_exclusive_lock_owner() and disk.size() == 12 * MIB and disk.overlap() == 0

@@ -23,7 +23,8 @@ use crate::cluster::{Errno, Pool, Result};
 use crate::deep_copy::DeepCopy;
 use crate::directory::{self, CHILDREN, TRASH, source};
 use crate::header::{Header, object_name};
-use crate::image::{Image, Writer};
+use crate::image::{Image, State, Writer};
+use crate::layout::Piece;
 use crate::mirror;
 use crate::remove::{self, group_of};
 use crate::snapshot::missing_is_fine;
@@ -269,6 +270,9 @@ impl Migration {
                 if target.is_used_by_others()? {
                     return Err(EBUSY);
                 }
+                if target.header()?.migration.is_some_and(|spec| spec.state == state::EXECUTED) {
+                    revert_discards(&target, &source)?;
+                }
                 // From now on, clients can only read the target.
                 self.set_state(state::ABORTING)?;
                 target.notify_change();
@@ -281,7 +285,11 @@ impl Migration {
                 }
                 remove::empty(&target, &|done, of| progress(of + done, 2 * of))?;
                 drop(target);
-                directory::remove(&self.target.pool, &self.target.name, &self.target.id)?;
+                // It may have been renamed.
+                match directory::name_of(&self.target.pool, &self.target.id) {
+                    Ok((name, _)) => directory::remove(&self.target.pool, &name, &self.target.id)?,
+                    Err(errno) => missing_is_fine(errno)?,
+                }
                 remove::remove_header(&self.target.pool, &self.target.id)?;
             }
             Err(ENOENT) => {}
@@ -372,30 +380,53 @@ fn revert(target: &Writer, source: &Writer, progress: Progress<'_>) -> Result<()
     each(0..header.layout.objects(size), progress, |no| {
         {
             let state = target.writable_state()?;
-            if state.map.as_ref().is_some_and(|map| !map.may_exist(no)) {
+            if !has_object(target, &state, no)? {
                 return Ok(());
-            }
-            match target.data.run(target.data.object(header.data_object(no)).stat()) {
-                Err(ENOENT) => return Ok(()),
-                found => found.map(drop)?,
             }
             // An interrupted copy may have left the object as it was at an old snapshot.
             copy.object(target, &state, no)?;
         }
-        for piece in header.layout.of_object(no, size) {
-            let read = |image: &Image| -> Result<Vec<u8>> {
-                let mut data = vec![0; piece.len as usize];
-                image.read(piece.at, &mut data).map(|()| data)
-            };
-            let (new, old) = (read(target)?, read(source)?);
-            match new.iter().all(|b| *b == 0) {
-                _ if new == old => {}
-                true => source.zero(piece.at, piece.len)?,
-                false => source.write(piece.at, &new.into())?,
-            }
-        }
-        Ok(())
+        header.layout.of_object(no, size).try_for_each(|piece| revert_piece(target, source, piece))
     })
+}
+
+/// Zeroes in the source what clients have discarded in a target that has all its data. Only as long as its header says so, a
+/// missing object does not stand for the source's data.
+fn revert_discards(target: &Writer, source: &Writer) -> Result<()> {
+    let header = target.header()?;
+    let size = header.size.min(source.writable_state()?.header.size);
+    each(0..header.layout.objects(size), &crate::quiet, |no| {
+        if has_object(target, &*target.writable_state()?, no)? {
+            return Ok(());
+        }
+        header.layout.of_object(no, size).try_for_each(|piece| match source.may_have_data(piece.at, piece.len)? {
+            true => revert_piece(target, source, piece),
+            false => Ok(()),
+        })
+    })
+}
+
+fn has_object(image: &Image, state: &State, no: u64) -> Result<bool> {
+    if state.map.as_ref().is_some_and(|map| !map.may_exist(no)) {
+        return Ok(false);
+    }
+    match image.data.run(image.data.object(state.header.data_object(no)).stat()) {
+        Err(ENOENT) => Ok(false),
+        found => found.map(|_| true),
+    }
+}
+
+fn revert_piece(target: &Image, source: &Image, piece: Piece) -> Result<()> {
+    let read = |image: &Image| -> Result<Vec<u8>> {
+        let mut data = vec![0; piece.len as usize];
+        image.read(piece.at, &mut data).map(|()| data)
+    };
+    let (new, old) = (read(target)?, read(source)?);
+    match new.iter().all(|b| *b == 0) {
+        _ if new == old => Ok(()),
+        true => source.zero(piece.at, piece.len),
+        false => source.write(piece.at, &new.into()),
+    }
 }
 
 /// Gives an image in the trash its name back. `state` is that of its entry there.
@@ -647,6 +678,43 @@ pub(crate) mod tests {
         let image = Image::open(&from, NAME).expect("open");
         assert!(contents(&image) == expected);
         check_maps(&from, &image.id);
+    }
+
+    /// A migration of three objects of ones to another pool.
+    fn prepared(fake: &Arc<Fake>) -> Migration {
+        let (from, to) = (fake.pool(10), fake.pool(11).other(OTHER_POOL, ByteStr::default()));
+        create(&from, NAME, 3 * OBJECT, &small()).expect("created");
+        Writer::open(&from, NAME).expect("open").write(0, &vec![1; 3 * OBJECT as usize].into()).expect("written");
+        prepare(&from, &to, &small(), None)
+    }
+
+    #[test]
+    fn what_was_discarded_after_the_copy_is_zero_after_an_abort() {
+        let migration = prepared(&Arc::default());
+        migration.execute(&quiet).expect("executed");
+        let client = migration.target.open().expect("open");
+        client.zero(OBJECT, OBJECT).expect("zeroed");
+        drop(client);
+        migration.abort(&quiet).expect("aborted");
+        let image = Image::open(&migration.source.pool, NAME).expect("open");
+        assert!(contents(&image) == [1, 0, 1].map(|byte| vec![byte; OBJECT as usize]).concat());
+    }
+
+    #[test]
+    fn an_abort_removes_the_name_that_the_target_has_now() {
+        let migration = prepared(&Arc::default());
+        let Side { pool, id, .. } = &migration.target;
+        directory::remove(pool, NAME, id).and_then(|()| directory::add(pool, "renamed", id)).expect("renamed");
+        let other = create(pool, NAME, OBJECT, &small()).expect("created");
+        migration.abort(&quiet).expect("aborted");
+        assert_eq!([NAME, "renamed"].map(|name| directory::id_of(pool, name)), [Ok(other), Err(ENOENT)]);
+    }
+
+    #[test]
+    fn the_source_of_a_migration_cannot_be_removed_from_the_trash() {
+        let Side { pool, id, .. } = prepared(&Arc::default()).source;
+        let late = types::UTime { sec: u32::MAX, nsec: 0 };
+        assert_eq!(remove::remove_from_trash(&pool, &id, late, &quiet), Err(EBUSY));
     }
 
     #[test]

@@ -12,12 +12,13 @@ use types::{SNAP_HEAD, SnapId};
 
 use crate::clone::{IMPLICIT, metadata};
 use crate::cluster::{Pool, Result};
-use crate::header::Header;
+use crate::header::{Header, Snap};
 use crate::image::Image;
+use crate::notify::Operation;
 use crate::snapshot::{Quiesce, missing_is_fine};
 
 const MIRRORING: &str = "rbd_mirroring";
-/// `rbd_mirroring_max_mirroring_snapshots`: if there are more, one is removed even if a peer has not copied it yet.
+/// `rbd_mirroring_max_mirroring_snapshots`: if a peer has more to copy, it does without one of them.
 const SNAPSHOTS_MAX: usize = 5;
 
 /// `MIRROR_SNAPSHOT_STATE_PRIMARY`.
@@ -230,30 +231,49 @@ impl Image {
         self.pool().run(op).map(drop)
     }
 
-    /// Limits the number of snapshots that are kept for a peer that does not copy them.
+    /// Removes the snapshots that no peer needs any more, and limits those of a peer that does not copy them. A peer unlinks
+    /// itself from a snapshot when it has a newer one; its oldest is the base of its next copy.
     fn drop_old_mirror_snapshots(&self) -> Result<()> {
         loop {
             let header = self.header()?;
-            let mut current = Vec::new();
-            for snap in header.snaps.values() {
-                match &snap.namespace {
-                    SnapshotNamespace::Mirror(mirror) if mirror.state == PRIMARY => current.push(snap.id),
-                    // Snapshots from before the image was promoted do not count.
-                    SnapshotNamespace::Mirror(_) => current.clear(),
-                    _ => {}
-                }
+            let snaps: Vec<(&Snap, &MirrorSnapshot)> = header.snaps.values().filter_map(with_mirror_state).collect();
+            let Some((_, older)) = snaps.split_last() else { return Ok(()) };
+            if let Some((unused, _)) = older.iter().find(|(_, mirror)| mirror.peer_uuids.is_empty()) {
+                self.drop_mirror_snapshot(unused)?;
+                continue;
             }
-            if current.len() <= SNAPSHOTS_MAX {
-                return Ok(());
-            }
-            let id = current[SNAPSHOTS_MAX - 2];
-            // This object first, because nobody would find it without the snapshot.
+            // Snapshots from before the image was promoted do not count.
+            let current = snaps.rsplit(|(_, mirror)| mirror.state != PRIMARY).next().unwrap_or_default();
+            let mut peers = current.iter().flat_map(|(_, mirror)| &mirror.peer_uuids);
+            let excess = peers.find_map(|peer| {
+                let mut linked = current.iter().filter(|(_, mirror)| mirror.peer_uuids.contains(peer));
+                let (snap, _) = linked.nth(SNAPSHOTS_MAX - 1)?;
+                linked.next().map(|_| (snap.id, peer.clone()))
+            });
+            let Some(excess) = excess else { return Ok(()) };
+            let input = to_bytes(&excess, 0);
             self.pool()
-                .run(self.pool().object(state_object(&self.id, id)).remove())
-                .map(drop)
+                .change(&self.header_object(), "mirror_image_snapshot_unlink_peer", &input)
                 .or_else(missing_is_fine)?;
-            self.snap_remove_id(id)?;
+            self.notify_change();
         }
+    }
+
+    fn drop_mirror_snapshot(&self, snap: &Snap) -> Result<()> {
+        if self.acquire_or_delegate(Operation::remove(snap), &crate::quiet)? {
+            return Ok(());
+        }
+        // This object first, because nobody would find it without the snapshot.
+        let op = self.pool().object(state_object(&self.id, snap.id)).remove();
+        self.pool().run(op).map(drop).or_else(missing_is_fine)?;
+        self.snap_remove_id(snap.id)
+    }
+}
+
+fn with_mirror_state(snap: &Snap) -> Option<(&Snap, &MirrorSnapshot)> {
+    match &snap.namespace {
+        SnapshotNamespace::Mirror(mirror) => Some((snap, mirror)),
+        _ => None,
     }
 }
 
@@ -395,5 +415,24 @@ pub(crate) mod tests {
         for snap in taken {
             assert_eq!(has_state(snap), left.iter().any(|(id, _)| *id == snap), "snapshot {snap}");
         }
+    }
+
+    #[test]
+    fn a_peer_that_pauses_keeps_its_base_and_what_it_has_left_behind_is_removed() {
+        let pool = Arc::new(Fake::default()).pool(10);
+        create(&pool, "disk", 1 << 20, &CreateOptions::default()).expect("created");
+        let image = Writer::open(&pool, "disk").expect("open");
+        enable_with_peer(&pool, &image);
+        let mut names = 0..;
+        let mut take = || image.mirror_snapshot(&names.next().expect("endless").to_string()).expect("a snapshot");
+        let mut base = take();
+        for _ in 0..6 {
+            let copied = take();
+            let input = to_bytes(&(std::mem::replace(&mut base, copied), ByteStr::from("peer")), 0);
+            pool.change(&image.header_object(), "mirror_image_snapshot_unlink_peer", &input).expect("unlinked");
+        }
+        let later: Vec<SnapId> = (0..7).map(|_| take()).collect();
+        let left: Vec<SnapId> = mirror_snaps(&image).into_iter().map(|(id, _)| id).collect();
+        assert_eq!(left, [base, later[0], later[1], later[2], later[6]]);
     }
 }

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use cls::rbd::SnapshotNamespace;
 use denc::{ByteStr, DecodeError, Decoder, Encoder};
 
+use crate::header::Snap;
+
 /// How long to wait for the replies of watchers (Ceph: `Notifier::NOTIFY_TIMEOUT`).
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,6 +54,10 @@ pub enum Operation {
         namespace: SnapshotNamespace,
         flags: u64,
     },
+    SnapRemove {
+        name: ByteStr,
+        namespace: SnapshotNamespace,
+    },
 }
 
 /// `SNAP_CREATE_FLAG_*`.
@@ -61,6 +67,10 @@ pub mod snap_flag {
 }
 
 impl Operation {
+    pub fn remove(snap: &Snap) -> Self {
+        Self::SnapRemove { name: snap.name.as_str().into(), namespace: snap.namespace.clone() }
+    }
+
     /// With the op, and the request's ID at its place.
     fn encode(&self, e: &mut Encoder, client: ClientId, request: u64) {
         let id = |e: &mut Encoder| [client.gid, client.watch, request].into_iter().for_each(|n| e.u64(n));
@@ -82,6 +92,12 @@ impl Operation {
                 id(e);
                 e.u64(*flags);
             }
+            Self::SnapRemove { name, namespace } => {
+                e.u32(op::SNAP_REMOVE);
+                e.put(name);
+                e.put(namespace);
+                id(e);
+            }
         }
     }
 
@@ -97,6 +113,10 @@ impl Operation {
             op::SNAP_CREATE => {
                 let (name, namespace) = d.get()?;
                 (id(d)?, Self::SnapCreate { name, namespace, flags: d.u64()? })
+            }
+            op::SNAP_REMOVE => {
+                let (name, namespace) = d.get()?;
+                (id(d)?, Self::SnapRemove { name, namespace })
             }
             _ => return Ok(Message::ForOwner),
         };
@@ -114,6 +134,7 @@ mod op {
     pub const FLATTEN: u32 = 6;
     pub const RESIZE: u32 = 7;
     pub const SNAP_CREATE: u32 = 8;
+    pub const SNAP_REMOVE: u32 = 9;
     pub const MIGRATE: u32 = 16;
     pub const QUIESCE: u32 = 18;
     pub const UNQUIESCE: u32 = 19;
@@ -233,7 +254,7 @@ mod tests {
                 supported += 1;
             }
         }
-        assert_eq!(supported, 6);
+        assert_eq!(supported, 7);
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use cls::rbd::{ChildSpec, GroupSpec, SnapshotInfo, SnapshotNamespace, TrashSpec, features};
 use denc::{ByteStr, to_bytes};
-use types::errno::{EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EROFS};
+use types::errno::{
+    EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EPERM, EROFS,
+};
 use types::{PoolId, SNAP_HEAD, UTime};
 
 use crate::cluster::{Errno, Pool, Result};
@@ -110,15 +112,19 @@ pub fn remove_or_keep(pool: &Pool, name: &str, keep: Keep, progress: Progress<'_
     })
 }
 
-/// Removes an image that is in the trash, even if its deferment has not ended.
+/// Removes an image that is in the trash.
 ///
 /// # Errors
-/// Those of [`remove`]; also EBUSY if the image is being restored.
-pub fn remove_from_trash(pool: &Pool, id: &str, progress: Progress<'_>) -> Result<()> {
+/// Those of [`remove`]; also EBUSY if the image is being restored, or is the source of a migration, which has the data that is
+/// not copied yet; EPERM if its deferment has not ended.
+pub fn remove_from_trash(pool: &Pool, id: &str, now: UTime, progress: Progress<'_>) -> Result<()> {
     let pool = &pool.to_free_space();
     let spec: TrashSpec = pool.ask(TRASH, "rbd", "trash_get", &to_bytes(&ByteStr::from(id), 0))?;
-    if ![state::NORMAL, state::REMOVING].contains(&spec.state) {
+    if ![state::NORMAL, state::REMOVING].contains(&spec.state) || spec.source == source::MIGRATION {
         return Err(EBUSY);
+    }
+    if now < spec.deferment_end_time && spec.state == state::NORMAL && spec.source != source::REMOVING {
+        return Err(EPERM);
     }
     finish(pool, id, progress)
 }
@@ -139,7 +145,7 @@ pub fn purge_trash(
     let is_due = |spec: &TrashSpec| BY_USERS.contains(&spec.source) && spec.deferment_end_time <= now;
     for (id, spec) in directory::trash(pool)?.into_iter().filter(|(_, spec)| is_due(spec)) {
         progress(0, 1)?;
-        match remove_from_trash(pool, &id.to_string(), progress) {
+        match remove_from_trash(pool, &id.to_string(), now, progress) {
             // ENOENT: it has just been removed.
             Ok(()) | Err(ENOTEMPTY | EBUSY | EMLINK | ENOENT) => {}
             Err(errno @ (ECANCELED | EBLOCKLISTED)) => return Err(errno),

@@ -153,6 +153,7 @@ impl Image {
         let header = self.header()?;
         match header.snap_named(name) {
             Some(snap) if snap.is_protected => Err(EBUSY),
+            Some(snap) if self.acquire_or_delegate(Operation::remove(snap), &crate::quiet)? => Ok(()),
             Some(snap) => self.snap_remove_id(snap.id),
             None => {
                 let unfinished =

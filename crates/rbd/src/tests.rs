@@ -802,3 +802,13 @@ fn zeroing_removes_the_objects_of_a_striped_image() {
     // The second set, and the last object of the first.
     assert_eq!(fake.names().iter().filter(|name| name.starts_with("rbd_data.")).count(), 5);
 }
+
+#[test]
+fn an_image_stays_in_the_trash_until_its_deferment_ends() {
+    let pool = Arc::new(Fake::default()).pool(10);
+    let id = create(&pool, "disk", OBJECT, &small()).expect("created");
+    let at = |sec| UTime { sec, nsec: 0 };
+    move_to_trash(&pool, "disk", at(100));
+    let removed = [99, 100].map(|now| crate::remove_from_trash(&pool, &id, at(now), &quiet));
+    assert_eq!(removed, [Err(types::errno::EPERM), Ok(())]);
+}

@@ -444,7 +444,7 @@ impl Worker {
                 let keep = Keep::configured(&pool, |name| options.get(name).map(String::as_str))?;
                 rbd::remove_or_keep(&pool, &name(&task.refs.image)?, keep, progress)
             }
-            Action::TrashRemove => rbd::remove_from_trash(&pool, &name(&task.refs.id)?, progress),
+            Action::TrashRemove => rbd::remove_from_trash(&pool, &name(&task.refs.id)?, clock::now(), progress),
             Action::MigrationExecute => {
                 let migration = Migration::find(&pool, &name(&task.refs.image)?)?;
                 // The previous manager may have finished this task.
