@@ -63,6 +63,10 @@ pub(crate) struct ClientOp {
 }
 
 impl ClientOp {
+    fn is_watch(&self) -> bool {
+        self.msg.ops.iter().any(|op| op.op == types::osd_op::op::WATCH)
+    }
+
     /// Stands for a write that no client asked for.
     pub fn own(head: &HObject) -> Self {
         let msg = MOSDOp { hobj: head.clone(), ..MOSDOp::default() };
@@ -436,6 +440,10 @@ impl Pg {
         pg.drop_transfers();
         if stays_primary {
             for op in &mut ops {
+                // Before the answer: a client that knows of the new interval does not take a failed ping for a lost watch.
+                if op.is_watch() {
+                    env.out.push(PgOutput::ShareMap { conn: op.conn, has: op.msg.map_epoch });
+                }
                 op.lock = Lock::None;
                 op.prefetched.clear();
                 op.copied = None;

@@ -325,7 +325,9 @@ impl Connection {
     }
 
     fn features_required(&self) -> u64 {
-        if self.connect.authorizer_protocol == METHOD_CEPHX { SIGNING } else { 0 }
+        let signing = if self.connect.authorizer_protocol == METHOD_CEPHX { SIGNING } else { 0 };
+        // Older clients name an object's hash instead of its PG, and would wait for ever.
+        if self.server.is_monitor() { signing } else { signing | features::RESEND_ON_SPLIT }
     }
 
     /// The features that both sides support.

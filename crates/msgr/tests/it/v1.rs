@@ -319,7 +319,7 @@ fn messages_are_signed_if_the_client_has_a_ticket() {
 
 #[test]
 fn a_client_without_signatures_has_the_old_footer() {
-    let (mut s, conn) = osd_with_client(features::MSGR_KEEPALIVE2, None);
+    let (mut s, conn) = osd_with_client(features::MSGR_KEEPALIVE2 | features::RESEND_ON_SPLIT, None);
     let op = write_op();
     let events = s.receive(&message(&op, 1, false, |_| 0));
     assert!(matches!(&events[..], [Event::Message { message, .. }] if *message == op), "{events:?}");
@@ -368,7 +368,9 @@ fn a_request_that_cannot_succeed_is_answered_with_the_reason() {
     };
     assert_eq!(refused(Request { protocol: 23, ..Request::to_osd(NONE) }).0, 10);
     let old = Request { features: features::MSG_AUTH, ..Request::to_osd(CEPHX) };
-    assert_eq!(refused(old), (12, features::MSG_AUTH | features::CEPHX_V2));
+    assert_eq!(refused(old), (12, features::MSG_AUTH | features::CEPHX_V2 | features::RESEND_ON_SPLIT));
+    let before_luminous = Request { features: features::ALL & !(1 << 21), ..Request::to_osd(CEPHX) };
+    assert_eq!(refused(before_luminous), (12, features::ALL));
     assert_eq!(refused(Request::to_osd(7)).0, 11, "an unknown method");
 }
 
