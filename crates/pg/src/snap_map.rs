@@ -208,16 +208,20 @@ impl SnapMap {
     }
 }
 
-/// At most `max` clones of a PG that belong to `snap` (Ceph: `get_next_objects_to_trim`).
+/// At most `max` clones of a PG that belong to `snap` (Ceph: `get_next_objects_to_trim`). The search begins near the
+/// clone that was trimmed `last`, so that it does not pass the removed keys of all earlier ones again and again.
 pub(crate) fn next_to_trim(
     store: &dyn ObjectRead,
     pgid: PgId,
     bits: u32,
     snap: SnapId,
     max: usize,
+    last: Option<&HObject>,
 ) -> Result<Vec<HObject>, ReadError> {
-    let mut found = Vec::new();
-    for prefix in pg_prefixes(pgid, bits) {
+    let (mut found, mut prefixes) = (Vec::new(), pg_prefixes(pgid, bits));
+    let first = last.map(object_key).and_then(|key| prefixes.iter().position(|p| key.starts_with(p.as_bytes())));
+    prefixes.rotate_left(first.unwrap_or(0));
+    for prefix in prefixes {
         let prefix = format!("{}{prefix}", snap_prefix(pgid.pool, snap)).into_bytes();
         if found.len() >= max {
             break;
@@ -314,7 +318,7 @@ mod tests {
         map.set(&b, [4]);
         apply(&mut map, &mut store, Transaction::new());
         let trim =
-            |store: &MemStore, seed, snap| next_to_trim(store, PgId::new(2, seed), 1, snap, 9).expect("readable");
+            |store: &MemStore, seed, snap| next_to_trim(store, PgId::new(2, seed), 1, snap, 9, None).expect("readable");
         assert_eq!((trim(&store, 0, 4), trim(&store, 0, 3)), (vec![a.clone()], vec![a.clone()]));
         assert_eq!((trim(&store, 1, 4), trim(&store, 1, 3)), (vec![b.clone()], vec![]));
         assert_eq!(keys(&store).len(), 5);
@@ -352,6 +356,16 @@ mod tests {
         let mut txn = Transaction::new();
         txn.push(TxOp::Remove { coll: coll(), oid: a.clone().into() });
         apply(&mut map, &mut store, txn);
-        assert_eq!(next_to_trim(&store, PgId::new(2, 0), 1, 4, 9), Ok(vec![a]));
+        assert_eq!(next_to_trim(&store, PgId::new(2, 0), 1, 4, 9, None), Ok(vec![a]));
+    }
+
+    #[test]
+    fn the_search_for_clones_begins_at_the_last_one_and_finds_all() {
+        let (mut map, mut store) = (SnapMap::default(), store());
+        let clones = [clone_of("a", 4, 0), clone_of("b", 4, 2), clone_of("c", 4, 4)];
+        clones.iter().for_each(|clone| map.set(clone, [4]));
+        apply(&mut map, &mut store, Transaction::new());
+        let [a, b, c] = clones;
+        assert_eq!(next_to_trim(&store, PgId::new(2, 0), 1, 4, 9, Some(&b)), Ok(vec![b, c, a]));
     }
 }

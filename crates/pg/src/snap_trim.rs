@@ -59,6 +59,8 @@ pub(crate) struct SnapTrim {
     state: State,
     /// The snapshot being trimmed. Valid from `AwaitAsyncWork` on.
     snap: SnapId,
+    /// The first clone of the last round.
+    last: Option<HObject>,
     /// The head whose lock the next round needs. Clients' operations on it wait until then.
     awaited: Option<HObject>,
     /// When the writes of the last round were submitted.
@@ -128,9 +130,15 @@ impl Pg {
 
 impl PgCopy {
     /// At most `max` of the clones that belong to a snapshot.
-    fn clones_of(&self, env: &Env, snap: SnapId, max: usize) -> Result<Vec<HObject>, ReadError> {
+    fn clones_of(
+        &self,
+        env: &Env,
+        snap: SnapId,
+        max: usize,
+        last: Option<&HObject>,
+    ) -> Result<Vec<HObject>, ReadError> {
         let pgid = self.id.pgid;
-        snap_map::next_to_trim(env.store, pgid, pgid.split_bits(self.pool.pg_num), snap, max)
+        snap_map::next_to_trim(env.store, pgid, pgid.split_bits(self.pool.pg_num), snap, max, last)
     }
 
     /// Writes ignore the snapshots in the map's queue. Those that leave it must not get a clone from an older write:
@@ -249,7 +257,7 @@ impl Primary {
         }
         self.stop_awaiting(pg);
         let (snap, max) = (self.trim.snap, env.cfg.pg_max_concurrent_snap_trims.max(1));
-        match pg.clones_of(env, snap, max) {
+        match pg.clones_of(env, snap, max, self.trim.last.as_ref()) {
             Ok(clones) if clones.is_empty() => self.snap_trimmed(pg, env),
             Ok(clones) => self.trim_clones(pg, env, &clones),
             Err(e) => self.trim_failed(pg, env, format!("cannot read the clones of snapshot {snap}: {e}")),
@@ -265,7 +273,7 @@ impl Primary {
             let Some(snap) = trimmed else { break };
             self.trim.queue.erase(snap, 1);
             pg.info.purged_snaps.insert_one(snap);
-            let is_empty = |snap: &SnapId| pg.clones_of(env, *snap, 1).is_ok_and(|clones| clones.is_empty());
+            let is_empty = |snap: &SnapId| pg.clones_of(env, *snap, 1, None).is_ok_and(|clones| clones.is_empty());
             trimmed = self.trim.queue.range_start().filter(|_| pg.snap_map.is_stored()).filter(is_empty);
         }
         pg.dirty.info = true;
@@ -278,7 +286,7 @@ impl Primary {
     fn trim_clones(&mut self, pg: &mut PgCopy, env: &mut Env, clones: &[HObject]) {
         let mut in_flight = SortedSet::new();
         let mut locked = None;
-        self.trim.round_began = env.now.mono;
+        (self.trim.round_began, self.trim.last) = (env.now.mono, clones.first().cloned());
         for clone in clones {
             let head = clone.head();
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.

@@ -14,12 +14,13 @@ use std::time::Duration;
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
-use types::{OsdId, SpgId, osd_state};
+use types::{GHObject, OsdId, SpgId, osd_state};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::injected_bugs::{self, Bug};
+use crate::ops::limits::pairs_bytes;
 use crate::pg::Pg;
 use crate::primary::Primary;
 
@@ -35,6 +36,8 @@ const HARD_RESERVE_DIVISOR: u64 = 32;
 const WRITE_MIN: u64 = 16 << 10;
 /// A clone shares the blocks of its source; the list of them takes this fraction of the data.
 const CLONE_SHARE: u64 = 256;
+/// Removing a range of omap keys takes space before it frees any. Up to this much, the reserve has it.
+const SMALL_REMOVAL: u64 = 1 << 20;
 
 /// After this time without a report, and with nothing in flight to the OSD, a write is sent to it if the free space that
 /// it last reported would hold it: the reply brings a new report.
@@ -143,7 +146,12 @@ impl PeerSpace {
 
     /// Whether this OSD has space for a push. Recovery must not use up the hard reserve.
     pub fn fits_push(&self, m: &messages::MOSDPGPush) -> bool {
-        let bytes: u64 = m.pushes.iter().map(|p| WRITE_MIN + p.data.len() as u64).sum();
+        let needed = |p: &messages::PushOp| {
+            WRITE_MIN
+                + (p.data.len() + p.omap_header.len()) as u64
+                + pairs_bytes(p.omap_entries.iter().chain(&p.attrset))
+        };
+        let bytes: u64 = m.pushes.iter().map(needed).sum();
         self.local_free >= bytes + self.hard_reserve()
     }
 
@@ -184,12 +192,44 @@ pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction
         TxOp::Write { data, .. } => WRITE_MIN + data.len() as u64,
         TxOp::OmapSet { keys, .. } => WRITE_MIN + keys.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>(),
         TxOp::SetAttrs { attrs, .. } => attrs.values().map(|v| v.len() as u64).sum(),
-        TxOp::Clone { oid, .. } => WRITE_MIN + store.stat(coll, oid).ok().flatten().map_or(0, |s| s.size) / CLONE_SHARE,
+        TxOp::OmapSetHeader { header, .. } => header.len() as u64,
+        TxOp::Clone { oid, .. } => {
+            let size = store.stat(coll, oid).ok().flatten().map_or(0, |s| s.size);
+            let omap = omap_sum(store, coll, oid, (&[], None), |key, value| key.len() + value.len());
+            WRITE_MIN + size / CLONE_SHARE + omap
+        }
+        TxOp::OmapRmRange { oid, first, last, .. } => {
+            let keys = omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key.len());
+            if keys > SMALL_REMOVAL { keys } else { 0 }
+        }
         TxOp::CloneRange { len, .. } => WRITE_MIN + len / CLONE_SHARE,
         TxOp::Create { .. } | TxOp::Touch { .. } | TxOp::Truncate { .. } | TxOp::Zero { .. } => WRITE_MIN,
         _ => 0,
     };
     txn.ops.iter().map(each).sum()
+}
+
+/// The space for rows that replace or copy those of an omap in a range of keys. `row_bytes` has what each of them holds. They
+/// are written twice: for the log, and at the checkpoint.
+fn omap_sum(
+    store: &dyn ObjectRead,
+    coll: Coll,
+    oid: &GHObject,
+    (from, to): (&[u8], Option<&[u8]>),
+    row_bytes: impl Fn(&[u8], &[u8]) -> usize,
+) -> u64 {
+    const PAGE: usize = 256;
+    const ROW_OVERHEAD: usize = 24;
+    let (mut after, mut sum) = (from.to_vec(), 0);
+    while let Ok((rows, has_more)) = store.omap_range(coll, oid, Some(&after), PAGE) {
+        let ours = rows.partition_point(|(key, _)| to.is_none_or(|to| key.as_bytes() < to));
+        sum += rows[..ours].iter().map(|(key, value)| ROW_OVERHEAD + row_bytes(key.as_bytes(), value)).sum::<usize>();
+        match rows.last() {
+            Some((last, _)) if has_more && ours == rows.len() => after = last.as_bytes().to_vec(),
+            _ => break,
+        }
+    }
+    2 * sum as u64
 }
 
 /// Whether a write may be made now.
@@ -338,5 +378,24 @@ mod tests {
         assert!(!space.fits(later, 2, 17 << 20, RESERVE));
         space.sent(2, PG, 1 << 20);
         assert!(!space.fits(later, 2, 1 << 20, RESERVE), "one at a time");
+    }
+
+    #[test]
+    fn large_omaps_need_space_to_be_cloned_pushed_or_removed_by_range() {
+        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
+        let row = |n| (format!("{n:01000}").into(), bytes::Bytes::from(vec![0; 1000]));
+        let keys: SortedMap<_, _> = (0..1000).map(row).collect();
+        let mut store = os::MemStore::new();
+        let set = TxOp::OmapSet { coll, oid: oid.clone(), keys: keys.clone() };
+        store.apply(&Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }, set] }).expect("it applies");
+        let megabytes = |op| space_needed(&store, coll, &Transaction { ops: vec![op] }) / 1_000_000;
+        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 4);
+        let remove = |last| TxOp::OmapRmRange { coll, oid: oid.clone(), first: row(0).0, last: row(last).0 };
+        assert_eq!([300, 600, 2000].map(remove).map(megabytes), [0, 1, 2]);
+
+        let mut space = PeerSpace::default();
+        space.set_local(HARD_RESERVE + (1 << 20), 1 << 40);
+        let push = messages::PushOp { omap_entries: keys, ..Default::default() };
+        assert!(!space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }));
     }
 }
