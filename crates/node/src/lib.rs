@@ -245,6 +245,8 @@ pub enum Output {
     },
     /// How the store compresses the data of later transactions.
     Compress(PoolCompression),
+    /// How many bytes the store may use for caches.
+    CacheBytes(usize),
     /// Reads data; `ReadDone` follows. The result includes all transactions that were submitted before, and possibly
     /// later ones.
     Read {

@@ -47,6 +47,7 @@ impl Osd {
                 }
                 self.maps = Some(maps);
                 self.update_compression(cx);
+                self.update_cache_bytes(cx);
                 if let Err(text) = self.load_pgs(cx) {
                     return cx.fail(format!("osd.{me}: {text}"));
                 }
@@ -197,6 +198,7 @@ impl Osd {
         }
         self.configure(cx.now);
         self.update_compression(cx);
+        self.update_cache_bytes(cx);
     }
 
     /// What `osd metadata` shows. The driver provides what concerns the host.

@@ -273,6 +273,7 @@ impl Osd {
         if answer.changed {
             self.configure(cx.now);
             self.update_compression(cx);
+            self.update_cache_bytes(cx);
         }
         Ok((answer.rs, answer.tree))
     }

@@ -35,6 +35,7 @@ mod inspect;
 mod map_updates;
 mod maps;
 mod markdowns;
+mod memory;
 mod mgr_session;
 mod mon_requests;
 mod notify_osd_down;

@@ -66,6 +66,9 @@ pub trait Disk {
     /// Sets how the data of later transactions is compressed.
     fn set_compression(&mut self, _pools: PoolCompression) {}
 
+    /// Sets the size of its caches.
+    fn set_cache_bytes(&mut self, _bytes: usize) {}
+
     /// Reads, including all submitted transactions.
     fn reader(&self) -> &dyn ObjectRead;
 
@@ -174,6 +177,10 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
 
     fn set_compression(&mut self, pools: PoolCompression) {
         (**self).set_compression(pools);
+    }
+
+    fn set_cache_bytes(&mut self, bytes: usize) {
+        (**self).set_cache_bytes(bytes);
     }
 
     fn reader(&self) -> &dyn ObjectRead {

@@ -356,6 +356,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 self.disk.submit(token, txn);
             }
             Effect::Compress(pools) => self.disk.set_compression(pools),
+            Effect::CacheBytes(bytes) => self.disk.set_cache_bytes(bytes),
             Effect::Read { token, coll, oid, off, len, fresh } => {
                 self.read(ReadRequest { token: token.0, coll, oid, off, len }, fresh);
             }

@@ -72,6 +72,12 @@ impl Disk for StoreDisk {
         }
     }
 
+    fn set_cache_bytes(&mut self, bytes: usize) {
+        if let Some(store) = &self.store {
+            store.set_cache_bytes(bytes);
+        }
+    }
+
     fn set_compression(&mut self, pools: PoolCompression) {
         if let Some(store) = &self.store {
             store.set_compression(pools);

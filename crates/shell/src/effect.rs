@@ -20,6 +20,8 @@ pub enum Effect {
     },
     /// See [`node::Output::Compress`].
     Compress(PoolCompression),
+    /// See [`node::Output::CacheBytes`].
+    CacheBytes(usize),
     /// See [`node::Output::Read`]. Answer with [`node::Input::ReadDone`].
     Read {
         token: Token,

@@ -542,6 +542,7 @@ impl<N: Node> Shell<N> {
             Output::MonitorKey(key) => return self.use_credentials(now, &Credentials::Monitor(key.into())),
             Output::Submit { token, txn } => Effect::Submit { token, txn },
             Output::Compress(pools) => Effect::Compress(pools),
+            Output::CacheBytes(bytes) => Effect::CacheBytes(bytes),
             Output::Read { token, coll, oid, off, len, fresh } => Effect::Read { token, coll, oid, off, len, fresh },
             Output::AdminReply { id, body } => Effect::AdminReply { id, body },
             Output::Log { level, text } => Effect::Log { level, text },

@@ -154,9 +154,9 @@ impl Allocator {
         Some(runs)
     }
 
-    /// Allocates `n` contiguous blocks, the last ones there are: data is put as far to the front as possible.
-    pub fn alloc_run(&mut self, n: u64) -> Option<Run> {
-        let start = self.used.last_absent_run(self.blocks, n)?;
+    /// Allocates `n` contiguous blocks, the last ones there are before `end`: data is put as far to the front as possible.
+    pub fn alloc_run(&mut self, end: Phys, n: u64) -> Option<Run> {
+        let start = self.used.last_absent_run(end, n)?;
         (start..start + n).for_each(|block| _ = self.used.insert(block));
         self.mark_written(start + n);
         Some((start, n))
@@ -222,11 +222,14 @@ mod tests {
     #[test]
     fn contiguous_blocks_come_from_the_end() {
         let mut a = Allocator::new(1000);
-        assert_eq!((a.alloc_run(100), a.alloc_run(37)), (Some((900, 100)), Some((863, 37))));
+        assert_eq!((a.alloc_run(a.blocks(), 100), a.alloc_run(a.blocks(), 37)), (Some((900, 100)), Some((863, 37))));
         a.alloc(850).unwrap();
-        assert_eq!((a.alloc_run(13), a.alloc_run(12)), (None, Some((851, 12))));
+        assert_eq!((a.alloc_run(a.blocks(), 13), a.alloc_run(a.blocks(), 12)), (None, Some((851, 12))));
         a.free((870, 7));
-        assert_eq!((a.alloc_run(8), a.alloc_run(7), a.alloc_run(1)), (None, Some((870, 7)), None));
+        assert_eq!(
+            (a.alloc_run(a.blocks(), 8), a.alloc_run(a.blocks(), 7), a.alloc_run(a.blocks(), 1)),
+            (None, Some((870, 7)), None)
+        );
     }
 
     #[test]
@@ -236,7 +239,7 @@ mod tests {
         a.alloc(1400).unwrap();
         a.free((5, 1));
         a.alloc(99).unwrap();
-        assert_eq!((a.alloc(1), a.alloc_run(99)), (Some(vec![(5, 1)]), Some((1501, 99))));
+        assert_eq!((a.alloc(1), a.alloc_run(a.blocks(), 99)), (Some(vec![(5, 1)]), Some((1501, 99))));
         assert_eq!((a.alloc(1), a.alloc(1)), (Some(vec![(1500, 1)]), None));
     }
 

@@ -105,11 +105,22 @@ impl Bitmap {
         let (mut at, mut free_end) = (end, end);
         while free_end - at < n {
             let word = at.checked_sub(1)? / 64;
+            if self.pages.get(place(at - 1).0).and_then(Option::as_ref).is_some_and(|page| u64::from(page.used) == PAGE)
+            {
+                at = (at - 1) / PAGE * PAGE;
+                free_end = at;
+                continue;
+            }
             let below = self.word(word) & (u64::MAX >> (63 - (at - 1) % 64));
             match below.checked_ilog2() {
                 None => at = word * 64,
                 Some(highest) if free_end - (word * 64 + u64::from(highest) + 1) >= n => break,
-                Some(highest) => (at, free_end) = (word * 64 + u64::from(highest), word * 64 + u64::from(highest)),
+                // Only the absent blocks at the beginning of this word can belong to so long a run.
+                Some(_) if n >= 64 => (at, free_end) = (word * 64, word * 64 + u64::from(below.trailing_zeros())),
+                Some(highest) => {
+                    at = word * 64 + u64::from(highest + 1 - (below << (63 - highest)).leading_ones());
+                    free_end = at;
+                }
             }
         }
         Some(free_end - n)
@@ -209,5 +220,28 @@ mod tests {
         let runs = [(400, 97), (400, 98), (301, 1), (302, 1), (300, 200), (100, 101), (1000, 697), (1000, 698)];
         let expected = [Some(303), Some(202), Some(299), Some(301), None, None, Some(303), None];
         assert_eq!(runs.map(|(end, n)| set.last_absent_run(end, n)), expected);
+    }
+
+    #[test]
+    fn the_last_absent_run_is_the_one_that_a_plain_search_finds() {
+        let mut set = Bitmap::default();
+        let mut random = 7_u64;
+        let mut below = |n: u64| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (random >> 33) % n
+        };
+        let mut at = 0;
+        while at < 5000 {
+            let (gap, used) = (below(40) * below(5), 1 + below(60) * below(3));
+            (at + gap..at + gap + used).for_each(|block| _ = set.insert(block));
+            at += gap + used;
+        }
+        for _ in 0..3000 {
+            let (end, n) = (below(5000), 1 + below(170));
+            let plain = (0..(end + 1).saturating_sub(n)).rfind(|first| (*first..first + n).all(|b| !set.contains(b)));
+            assert_eq!(set.last_absent_run(end, n), plain, "{n} below {end}");
+        }
+        (PAGE..3 * PAGE).for_each(|block| _ = set.insert(block));
+        assert_eq!(set.last_absent_run(3 * PAGE + 5, 6), Some(PAGE - 6));
     }
 }

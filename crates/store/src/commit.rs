@@ -351,7 +351,33 @@ impl Committer {
         Ok(true)
     }
 
+    /// See [`crate::kv::KvBase::tidy`].
+    fn tidy(&self) -> Result<bool, String> {
+        let base = self.shared.read_state().layers.base.clone();
+        let tidied = base.tidy(self.shared.is_nearly_full()).map_err(|e| self.fail("metadata cannot be merged", e))?;
+        if tidied {
+            base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
+        }
+        Ok(tidied)
+    }
+
+    /// Removed metadata frees no space before its checkpoint, and no write may be admitted that would lead to one.
+    fn freeze_if_nearly_full(&self) {
+        if self.shared.is_nearly_full() {
+            self.shared.write_state().freeze();
+        }
+    }
+
     // Without threads.
+
+    /// If nothing is queued, does what the checkpoint thread does when it is idle.
+    pub fn idle_step(&self) -> Result<(), String> {
+        if locked(&self.queue).items.is_empty() && !self.failed() {
+            self.freeze_if_nearly_full();
+            while self.checkpoint()? || self.tidy()? {}
+        }
+        Ok(())
+    }
 
     /// Commits everything queued, and makes the checkpoints that are due.
     pub fn step(&self) -> Result<Committed, String> {
@@ -508,7 +534,13 @@ impl Committer {
             if self.ended() || self.failed() {
                 return Ok(());
             }
+            if self.tidy()? {
+                continue;
+            }
             self.wait_for_progress(seen);
+            if self.progress_count() == seen {
+                self.freeze_if_nearly_full();
+            }
         }
     }
 

@@ -59,7 +59,7 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn allocated(&self) -> u64 {
         self.len()
     }
-    /// How much more it can occupy; `None` if writes beyond that wait for space, or there is no limit.
+    /// How much more it can occupy; `None` if that is unknown, or there is no limit.
     fn room_to_grow(&self) -> Option<u64> {
         None
     }

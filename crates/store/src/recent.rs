@@ -48,6 +48,11 @@ impl<K: Hash + Eq, V: MemBytes + Clone> Recent<K, V> {
         Self { young: HashMap::default(), old: HashMap::default(), young_bytes: 0, max_bytes }
     }
 
+    /// A cache that has too much shrinks as it is used.
+    pub fn set_max_bytes(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+    }
+
     pub fn get<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,

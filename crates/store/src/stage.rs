@@ -93,7 +93,8 @@ impl Staged {
     /// undone.
     pub fn spill_meta(&mut self, shared: &Shared, state: &mut State, meta: &Bytes) -> Result<SpilledMeta> {
         let blocks = (meta.len() as u64).div_ceil(BLOCK);
-        let spare = shared.spare_blocks(state);
+        // The record has 32 bits for the length.
+        let spare = shared.spare_blocks(state).min(u64::from(u32::MAX) / BLOCK);
         let Some(runs) = (blocks <= spare).then(|| state.alloc.lock().alloc(blocks)).flatten() else {
             for piece in self.logged.iter().chain(&self.direct) {
                 state.alloc.lock().free((piece.phys, piece.blocks));
@@ -129,6 +130,8 @@ pub struct Stage<'a> {
     torn: Vec<(u64, Arc<Extent>)>,
     /// The extent that was decompressed last.
     unpacked: Option<(Arc<Extent>, Vec<u8>)>,
+    /// The current operation writes an object of the OSD itself, which is in no pool.
+    is_for_osd: bool,
 }
 
 impl<'a> Stage<'a> {
@@ -151,6 +154,7 @@ impl<'a> Stage<'a> {
             counts: Counts::default(),
             torn: Vec::new(),
             unpacked: None,
+            is_for_osd: false,
         };
         let mut ops = txn.ops.iter().enumerate();
         let applied = ops.try_for_each(|(i, op)| stage.apply(op, packed.get(&i))).and_then(|()| stage.write_rows());
@@ -170,6 +174,7 @@ impl<'a> Stage<'a> {
     }
 
     fn apply(&mut self, op: &TxOp, packed: Option<&Packed>) -> Result<()> {
+        self.is_for_osd = matches!(op, TxOp::Write { coll: Coll::Meta, oid, .. } if oid.hobj.pool < 0);
         match op {
             TxOp::MkColl { coll, bits } => {
                 if self.colls().contains_key(coll) {

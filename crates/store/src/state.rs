@@ -274,6 +274,15 @@ impl Shared {
         self.chunks.lock().unwrap_or_else(|p| p.into_inner())
     }
 
+    /// Divides memory among the caches, in the proportions of the default [`Options`]. Decoded rows get only so much, because
+    /// it takes long to free a generation of them.
+    pub fn set_cache_bytes(&self, bytes: usize) {
+        let chunks = (bytes / 7).min(CHUNK_CACHE_MAX);
+        self.lock_chunks().set_max_bytes(chunks);
+        self.lock_onodes().set_max_bytes(2 * chunks);
+        self.read_state().layers.base.set_cache_bytes(bytes - 3 * chunks);
+    }
+
     pub fn io_error(&self, coll: Coll, oid: &GHObject, off: u64, why: impl std::fmt::Display) -> ReadError {
         ReadError::Io { coll, oid: oid.clone().into(), off, why: format!("{}: {why}", self.disk) }
     }
@@ -312,6 +321,12 @@ impl Shared {
         }
     }
 
+    /// Whether the disk is about to take no more writes: OSDs are full at 95 %.
+    pub fn is_nearly_full(&self) -> bool {
+        let Statfs { available, total, .. } = self.statfs();
+        available < total / 16
+    }
+
     /// Whether more of what the file system has left waits for a checkpoint than can be written now. [`Self::statfs`]
     /// promises both.
     pub fn is_most_space_quarantined(&self) -> bool {
@@ -324,8 +339,18 @@ impl Shared {
     /// All blocks that are still free. [`Self::statfs`] reports less, since log and metadata count as used there; but a
     /// write accepted on that basis must succeed even if the metadata has grown since.
     pub fn spare_blocks(&self, state: &State) -> u64 {
-        // On a raw device, metadata needs some of them.
-        let kept = if self.devices.layout.is_raw() { reserve(self.size) / BLOCK } else { 0 };
+        self.spare_blocks_keeping(state, reserve(self.size))
+    }
+
+    /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
+    /// the reserve.
+    pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
+        self.spare_blocks_keeping(state, reserve(self.size) / 8)
+    }
+
+    fn spare_blocks_keeping(&self, state: &State, for_metadata: u64) -> u64 {
+        // Only a raw device has its metadata among these blocks.
+        let kept = if self.devices.layout.is_raw() { for_metadata / BLOCK } else { 0 };
         (self.size / BLOCK).saturating_sub(state.alloc.lock().used() + kept)
     }
 }
@@ -334,6 +359,8 @@ impl Shared {
 const LOW_BELOW: u64 = 1 << 30;
 /// … and below this, blocks that have been written before are reused first.
 const REUSE_BELOW: u64 = 8 << 30;
+/// See [`Shared::set_cache_bytes`].
+const CHUNK_CACHE_MAX: usize = 32 << 20;
 /// The minimum size of the log file, unless the ring is smaller.
 const LOG_MIN: u64 = 4 << 20;
 

@@ -354,6 +354,11 @@ impl Store {
         self.reader.shared.packer.set(pools);
     }
 
+    /// Sets the size of all caches together, in place of those in [`Options`].
+    pub fn set_cache_bytes(&self, bytes: usize) {
+        self.reader.shared.set_cache_bytes(bytes);
+    }
+
     /// As [`Store::submit`], but the transaction is only committed after the next [`Store::release`], so that several
     /// transactions share a sync.
     ///
@@ -435,6 +440,7 @@ impl Store {
     /// # Errors
     /// The store has failed. Whether the transactions of this step are durable is unknown.
     pub fn commit_step(&self) -> Result<Vec<u64>, StoreFailed> {
+        self.committer.idle_step().map_err(StoreFailed)?;
         self.committer.step().map(|c| c.tokens).map_err(StoreFailed)
     }
 

@@ -291,6 +291,12 @@ impl BlockDevice for WaitForSpace {
         self.below.allocated()
     }
 
+    fn room_to_grow(&self) -> Option<u64> {
+        let below = self.volume.below.as_ref()?;
+        let (free, _) = below.space().ok().filter(|(_, size)| *size > 0)?;
+        Some(free + below.reserve())
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.volume.write(0, || self.below.set_len(len))
     }

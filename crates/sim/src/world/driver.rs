@@ -177,6 +177,8 @@ impl World {
         match effect {
             Effect::Submit { token, txn } => self.submit(host, token, txn),
             Effect::Compress(pools) => self.hosts[host].disk.set_compression(pools),
+            // Simulated stores keep their tiny caches, so that rows are read again.
+            Effect::CacheBytes(_) => {}
             Effect::Read { token, coll, oid, off, len, .. } => self.read(host, token, coll, oid, off, len),
             Effect::Dial { link, addr } => self.dial(host, link, addr),
             Effect::Hangup { link, mut unsent } => self.hang_up(host, link, &mut unsent),

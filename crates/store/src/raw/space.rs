@@ -26,22 +26,21 @@ impl SharedAllocator {
     /// Takes blocks for something other than object data, in as few runs as possible; `None` if fewer are free.
     pub fn take(&self, blocks: u64) -> Option<Vec<Range<u64>>> {
         let mut free = self.lock();
-        let (mut runs, mut left, mut longest) = (Vec::new(), blocks, blocks);
-        while left > 0 && longest > 0 {
-            match free.alloc_run(longest.min(left)) {
-                Some((first, n)) => {
-                    runs.push(first..first + n);
-                    left -= n;
-                }
-                None => longest /= 2,
-            }
-        }
-        free.set_reserved(|reserved| reserved + blocks - left);
-        drop(free);
-        if left > 0 {
-            runs.drain(..).for_each(|run| self.give_back(run));
+        if free.blocks() - free.used() < blocks {
             return None;
         }
+        let (mut runs, mut left, mut longest, mut end) = (Vec::new(), blocks, blocks, free.blocks());
+        // Enough single blocks are free.
+        while left > 0 {
+            match free.alloc_run(end, longest.min(left)) {
+                Some((first, n)) => {
+                    runs.push(first..first + n);
+                    (left, end) = (left - n, first);
+                }
+                None => (longest, end) = (longest / 2, free.blocks()),
+            }
+        }
+        free.set_reserved(|reserved| reserved + blocks);
         Some(runs)
     }
 

@@ -165,7 +165,10 @@ impl Stage<'_> {
     }
 
     pub(super) fn alloc(&mut self, n: u64) -> Result<Vec<Run>> {
-        let spare = self.shared.spare_blocks(self.state);
+        let spare = match self.is_for_osd {
+            true => self.shared.spare_blocks_for_osd(self.state),
+            false => self.shared.spare_blocks(self.state),
+        };
         let no_space = SubmitError::NoSpace { wanted: n * BLOCK, left: spare * BLOCK };
         if n > spare {
             return Err(no_space);

@@ -15,17 +15,22 @@ struct Generations {
     young: HashMap<Place, Bytes>,
     old: HashMap<Place, Bytes>,
     young_bytes: usize,
+    max_bytes: usize,
 }
 
 #[derive(Debug)]
 pub struct BlockCache {
     blocks: Mutex<Generations>,
-    max_bytes: usize,
 }
 
 impl BlockCache {
     pub fn new(max_bytes: usize) -> Self {
-        Self { blocks: Mutex::default(), max_bytes }
+        Self { blocks: Mutex::new(Generations { max_bytes, ..Generations::default() }) }
+    }
+
+    /// A cache that has too much shrinks as it is used.
+    pub fn set_max_bytes(&self, max_bytes: usize) {
+        self.lock().max_bytes = max_bytes;
     }
 
     fn lock(&self) -> MutexGuard<'_, Generations> {
@@ -38,18 +43,18 @@ impl BlockCache {
             return Some(found.clone());
         }
         let found = blocks.old.remove(&place)?;
-        self.put(&mut blocks, place, found.clone());
+        Self::put(&mut blocks, place, found.clone());
         Some(found)
     }
 
     pub fn insert(&self, place: Place, block: Bytes) {
-        self.put(&mut self.lock(), place, block);
+        Self::put(&mut self.lock(), place, block);
     }
 
-    fn put(&self, blocks: &mut Generations, place: Place, block: Bytes) {
+    fn put(blocks: &mut Generations, place: Place, block: Bytes) {
         blocks.young_bytes += block.len();
         blocks.young.insert(place, block);
-        if blocks.young_bytes > self.max_bytes / 2 {
+        if blocks.young_bytes > blocks.max_bytes / 2 {
             blocks.old = std::mem::take(&mut blocks.young);
             blocks.young_bytes = 0;
         }

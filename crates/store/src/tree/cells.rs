@@ -87,6 +87,13 @@ impl Cells {
 
     /// Finds space for `len` bytes: the first that is large enough, so that the device stays short.
     pub fn alloc(&mut self, len: u64) -> Blob {
+        let blob = self.find(len);
+        self.claim(blob);
+        blob
+    }
+
+    /// What [`Self::alloc`] would return.
+    pub fn find(&self, len: u64) -> Blob {
         let n = len.div_ceil(CELL) as usize;
         let mut start = 0;
         for (i, used) in self.0.iter().enumerate() {
@@ -96,9 +103,7 @@ impl Cells {
                 break;
             }
         }
-        let blob = Blob { cell: u32::try_from(start).expect("256 TiB of metadata are out of reach"), len };
-        self.claim(blob);
-        blob
+        Blob { cell: u32::try_from(start).expect("256 TiB of metadata are out of reach"), len }
     }
 
     /// The bytes of all cells in use.

@@ -19,14 +19,17 @@
 
 mod cache;
 mod cells;
+mod dropped;
 mod filter;
 mod merge;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod tidy;
 mod usage;
 mod version;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
@@ -37,6 +40,7 @@ use sorted::SortedSet;
 
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
+use self::dropped::Dropped;
 use self::merge::Merge;
 use self::segment::{Builder, Reading, SEGMENT_BYTES, Segment, tree_key};
 use self::usage::Usage;
@@ -204,7 +208,10 @@ impl TreeBase {
         }
         let manifest = blob.read_verified(device, 0..blob.len, crc);
         let manifest = manifest.map_err(|why| damaged(&format!("the manifest {why}")))?;
-        let version = denc::from_bytes(Bytes::from(manifest)).map_err(|e| damaged(&e.to_string()))?;
+        let version = denc::from_bytes(Bytes::from(manifest)).map_err(|e| match e {
+            DecodeError::TooNew { .. } => KvError::Db(e.to_string()),
+            _ => damaged(&e.to_string()),
+        })?;
         Ok((version, (blob, crc)))
     }
 
@@ -276,10 +283,10 @@ impl KvBase for TreeBase {
             return Ok(Box::new(std::iter::empty()));
         }
         let (from, to) = (tree_key(table, from), tree_key(table, to));
-        let merge =
-            Merge::range(&*self.device, Reading::Blocks(&self.cache), self.visible().version.clone(), &from, &to);
+        let version = self.visible().version.clone();
+        let merge = Merge::range(&*self.device, Reading::Blocks(&self.cache), version.clone(), &from, &to);
         let merge = merge.inspect_err(|e| self.note_damage(e))?;
-        Ok(Box::new(Range { merge, to }.inspect(|row| _ = row.as_ref().inspect_err(|e| self.note_damage(e)))))
+        Ok(Box::new(Range { merge, version, to }.inspect(|row| _ = row.as_ref().inspect_err(|e| self.note_damage(e)))))
     }
 
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
@@ -289,6 +296,19 @@ impl KvBase for TreeBase {
         let mut writer = self.lock();
         writer.reclaim(&self.cache).map_err(unwritable)?;
         writer.apply(changes, mark).inspect_err(|e| self.note_damage(e))
+    }
+
+    fn tidy(&self, is_nearly_full: bool) -> Result<bool, KvError> {
+        let mut writer = self.lock();
+        if !is_nearly_full && writer.durable.dropped.is_empty() || self.is_damaged.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        writer.reclaim(&self.cache).map_err(unwritable)?;
+        writer.tidy().inspect_err(|e| self.note_damage(e))
+    }
+
+    fn set_cache_bytes(&self, bytes: usize) {
+        self.cache.set_max_bytes(bytes);
     }
 
     fn refresh(&self) -> Result<(), KvError> {
@@ -333,6 +353,7 @@ impl KvBase for TreeBase {
 /// The rows of a range.
 struct Range<'a> {
     merge: Merge<'a>,
+    version: Arc<Version>,
     to: Vec<u8>,
 }
 
@@ -346,7 +367,7 @@ impl Iterator for Range<'_> {
                 Ok(_) => return None,
                 Err(e) => return Some(Err(e)),
             }
-            if let Some(value) = self.merge.value() {
+            if let Some(value) = self.merge.value().filter(|_| !self.version.is_dropped(self.merge.key())) {
                 return Some(Ok((self.merge.key()[1..].to_vec(), Bytes::copy_from_slice(value))));
             }
         }
@@ -382,9 +403,15 @@ impl Writer {
         gone.into_iter().chain(self.free.drain(..)).for_each(|blob| self.cells.free(blob));
         let (end, len) = (self.cells.end(), self.device.len());
         if len > end + FREE_END_MAX.max(len / 4) {
-            self.device.set_len(end)?;
+            self.set_len(end)?;
         }
         Ok(())
+    }
+
+    /// A raw device has the space back only after the sync.
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.device.set_len(len)?;
+        self.device.sync()
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<Blob, KvError> {
@@ -402,7 +429,7 @@ impl Writer {
 
     fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
         let mut next = Version { mark, ..Version::clone(&self.durable) };
-        let added = self.run_of(changes)?;
+        let added = self.run_of(changes, &mut next.dropped)?;
         // What is removed counts with its size, or a device that was full of metadata would stay full when all of it was
         // removed: only merges give the space back, and nothing would continue them.
         let bytes = (added.bytes() + next.removed_by(&added)) as usize;
@@ -420,8 +447,8 @@ impl Writer {
         self.commit(next)
     }
 
-    /// Writes the rows of an overlay.
-    fn run_of(&mut self, changes: &Overlay) -> Result<Run, KvError> {
+    /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows.
+    fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<Run, KvError> {
         let mut run = RunBuilder::default();
         let (device, before) = (self.device.clone(), self.durable.clone());
         let mut older = Older::new(&*device, before.clone(), 0);
@@ -429,9 +456,10 @@ impl Writer {
         let cache = BlockCache::new(SEGMENT_BYTES);
         let mut key = Vec::new();
         for table in Table::ALL {
-            let ids = changes.drops(table).collect::<SortedSet<u64>>().into_iter();
-            let mut dropped =
-                Dropped { device: &*device, cache: &cache, before: before.clone(), table, ids, rows: None };
+            let mut dropped = Dropped::new(&*device, &cache, before.clone(), table, changes.drops(table));
+            if table == Table::Omap {
+                dropped.limit_to(self.room_to_merge() / 2);
+            }
             let mut gone = dropped.next()?;
             for (row, value) in changes.rows(table) {
                 key.clear();
@@ -452,6 +480,7 @@ impl Writer {
                 run.push(self, &next, None)?;
                 gone = dropped.next()?;
             }
+            left_out.extend(dropped.left_out());
         }
         run.finish(self)
     }
@@ -483,13 +512,13 @@ impl Writer {
         let first = before.map_or(0, |i| i + 1);
         let (device, current) = (self.device.clone(), Arc::new(version.clone()));
         let mut older = Older::new(&*device, current.clone(), growing + 1);
-        let mut rows = Merge::new(&*device, current, first..growing)?;
+        let mut rows = Merge::new(&*device, current.clone(), first..growing)?;
         let mut run = RunBuilder::compressing();
         // The last key that was merged, if there are more.
         let mut last = None;
         while rows.next()? {
             // If nothing older has the key, nobody must be told that it was removed.
-            if rows.value().is_some() || older.may_have(rows.key())? {
+            if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
                 run.push(self, rows.key(), rows.value())?;
             }
             // If nothing but removed rows follows, a segment may never become full.
@@ -545,35 +574,6 @@ impl Writer {
         let number = self.durable.number;
         self.device.write_at(number % 2 * SLOT, &encode_header(number, manifest, crc)).map_err(unwritable)?;
         self.device.sync().map_err(unwritable)
-    }
-}
-
-/// The keys of all rows of dropped object or omap numbers.
-struct Dropped<'a, I> {
-    device: &'a dyn BlockDevice,
-    cache: &'a BlockCache,
-    before: Arc<Version>,
-    table: Table,
-    ids: I,
-    /// Those of the present number, and where they end.
-    rows: Option<(Merge<'a>, Vec<u8>)>,
-}
-
-impl<I: Iterator<Item = u64>> Dropped<'_, I> {
-    fn next(&mut self) -> Result<Option<Vec<u8>>, KvError> {
-        loop {
-            if let Some((rows, end)) = &mut self.rows {
-                while rows.next()? && rows.key() < end.as_slice() {
-                    if rows.value().is_some() {
-                        return Ok(Some(rows.key().to_vec()));
-                    }
-                }
-            }
-            let Some(id) = self.ids.next() else { return Ok(None) };
-            let [from, end] = [id, id + 1].map(|id| tree_key(self.table, &id.to_be_bytes()));
-            let reading = Reading::Blocks(self.cache);
-            self.rows = Some((Merge::range(self.device, reading, self.before.clone(), &from, &end)?, end));
-        }
     }
 }
 

@@ -65,6 +65,11 @@ impl Usage {
         self.image.map(|(blob, _)| blob)
     }
 
+    /// The image was copied to another place.
+    pub fn move_image(&mut self, to: Blob) {
+        self.image = self.image.map(|(_, crc)| (to, crc));
+    }
+
     /// With an image that was just written.
     pub fn of(image: &[u8], blob: Blob, space: Space) -> Self {
         Self { image: Some((blob, crc32c(image))), changes: Arc::default(), space }

@@ -5,7 +5,9 @@
 //! - Of several rows with the same key, the one in the newest run counts.
 //! - Runs that are being merged are neighbours, and are followed by the run that grows from them. Their keys are all
 //!   larger than those of that run.
+//! - No reader sees a row of an omap in [`Version::dropped`].
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,10 +17,11 @@ use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use super::cache::BlockCache;
 use super::cells::Blob;
 use super::filter::hash;
-use super::segment::{Counts, Description, Segment};
+use super::segment::{Counts, Description, SEGMENT_BYTES, Segment};
 use super::usage::Usage;
 use crate::device::BlockDevice;
-use crate::kv::{KvError, Mark};
+use crate::key::parse_numbered;
+use crate::kv::{KvError, Mark, Table};
 
 /// At least this many runs are merged at once. With more, each row is written fewer times, but look-ups visit more runs.
 const MERGED_MIN: usize = 4;
@@ -98,9 +101,31 @@ pub struct Version {
     pub mark: Mark,
     pub runs: Vec<Run>,
     pub usage: Usage,
+    /// The numbers of omaps that were dropped when there was no space to mark each of their rows as removed. Merges leave
+    /// these rows out.
+    pub dropped: BTreeSet<u64>,
 }
 
 impl Version {
+    /// Whether a row belongs to an omap in [`Self::dropped`].
+    pub fn is_dropped(&self, key: &[u8]) -> bool {
+        let is_in_list = |key| parse_numbered(key).is_some_and(|(id, _)| self.dropped.contains(&id));
+        !self.dropped.is_empty() && key.strip_prefix(&[Table::Omap as u8]).is_some_and(is_in_list)
+    }
+
+    pub fn is_merging(&self) -> bool {
+        self.runs.iter().any(|run| run.phase != Phase::Complete)
+    }
+
+    /// Begins to merge all runs, if that frees enough to be worth it on a full disk. None may be merging.
+    pub fn start_merge_for_space(&mut self) {
+        let bytes: u64 = self.runs.iter().map(Run::bytes).sum();
+        let removed: u64 = self.runs.iter().map(|run| self.removed_by(run)).sum();
+        if !self.dropped.is_empty() || removed >= (bytes / 16).max(SEGMENT_BYTES as u64) {
+            self.start_merge(0..self.runs.len());
+        }
+    }
+
     /// Chooses runs to merge: neighbours of about the same size, so that sizes grow by a factor, and each row is written
     /// only a few times.
     pub fn start_merges(&mut self) {
@@ -243,10 +268,18 @@ impl<'a> Older<'a> {
 }
 
 const FORMAT: u8 = 1;
+/// Begins with [`Version::dropped`], and is only used while there are any.
+const FORMAT_WITH_DROPPED: u8 = 2;
 
 impl Encode for Version {
     fn encode(&self, e: &mut Encoder) {
-        e.u8(FORMAT);
+        if self.dropped.is_empty() {
+            e.u8(FORMAT);
+        } else {
+            e.u8(FORMAT_WITH_DROPPED);
+            e.u32(self.dropped.len() as u32);
+            self.dropped.iter().for_each(|id| e.u64(*id));
+        }
         let Mark { wal_pos, wal_txn, applied_txn, next_id } = self.mark;
         [self.number, wal_pos, wal_txn, applied_txn, next_id].into_iter().for_each(|n| e.u64(n));
         e.u32(self.runs.len() as u32);
@@ -268,9 +301,13 @@ impl Encode for Version {
 
 impl Decode for Version {
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
-        let format = d.u8()?;
-        if format != FORMAT {
-            return Err(DecodeError::TooNew { what: "metadata tree", compat: format, known: FORMAT });
+        match d.u8()? {
+            FORMAT => {}
+            FORMAT_WITH_DROPPED => {
+                let dropped = (0..d.count(8)?).map(|_| d.u64()).collect::<Result<_, _>>()?;
+                return Ok(Self { dropped, ..decode_version(d, true)? });
+            }
+            compat => return Err(DecodeError::TooNew { what: "metadata tree", compat, known: FORMAT_WITH_DROPPED }),
         }
         let mut early = d.clone();
         decode_version(d, true).or_else(|e| {
@@ -286,7 +323,7 @@ fn decode_version(d: &mut Decoder, is_counted: bool) -> Result<Version, DecodeEr
     let number = d.u64()?;
     let mark = Mark { wal_pos: d.u64()?, wal_txn: d.u64()?, applied_txn: d.u64()?, next_id: d.u64()? };
     let runs = (0..d.count(5)?).map(|_| decode_run(d, is_counted)).collect::<Result<_, _>>()?;
-    Ok(Version { number, mark, runs, usage: d.get()? })
+    Ok(Version { number, mark, runs, usage: d.get()?, dropped: BTreeSet::new() })
 }
 
 fn decode_run(d: &mut Decoder, is_counted: bool) -> Result<Run, DecodeError> {

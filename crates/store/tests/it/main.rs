@@ -7,6 +7,7 @@ mod crash;
 mod damage;
 mod files;
 mod full;
+mod full_of_metadata;
 mod gen_txn;
 mod model;
 mod old_format;

@@ -343,34 +343,3 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
         assert_eq!(findings(&disk), []);
     }
 }
-
-#[test]
-fn merges_of_metadata_take_no_more_space_than_a_full_device_has() {
-    let disk = SimDisk::raw(160 * MIB, 8 * MIB, &[]);
-    let open = || {
-        let (devices, superblock) = disk.raw_devices().unwrap();
-        Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap()
-    };
-    let submit = |store: &Store, op| {
-        let is_taken = store.submit(0, &Transaction { ops: vec![op] }).is_ok();
-        store.commit_step().unwrap();
-        is_taken
-    };
-    let store = open();
-    store.submit(0, &first_txn()).unwrap();
-    let (coll, mut rng) = (Coll::Meta, Rng(4));
-    for n in 0..400 {
-        let mut value = || (0..4000).map(|_| rng.next() as u8).collect::<Bytes>();
-        let keys = (0..40).map(|k| (format!("{k}").into(), value())).collect();
-        assert!(submit(&store, TxOp::OmapSet { coll, oid: object(n), keys }));
-    }
-    store.close().unwrap();
-    let store = open();
-    let data = Bytes::from(vec![7; 256 << 10]);
-    let write = |n| TxOp::Write { coll, oid: object(n), off: 0, data: data.clone(), fadvise: 0 };
-    assert!((1000..).take_while(|n| submit(&store, write(*n))).count() > 50);
-    // A quarter of the metadata, which calls for merging all of it.
-    assert!((0..400).step_by(4).all(|n| submit(&store, TxOp::Remove { coll, oid: object(n) })));
-    store.close().unwrap();
-    assert_eq!(findings(&disk), []);
-}

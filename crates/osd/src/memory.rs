@@ -1,0 +1,36 @@
+//! How much of `osd_memory_target` the store gets for its caches. All else that an OSD holds has limits of its own: PG logs,
+//! requests in flight, and changes that wait for a checkpoint.
+
+use node::Output;
+
+use crate::Osd;
+use crate::context::Cx;
+
+const MIB: u64 = 1 << 20;
+/// What a busy OSD needs besides the caches, with the default limits.
+const BASE: u64 = 181 * MIB;
+/// With less, most operations would have to read metadata again.
+const CACHE_MIN: u64 = 14 * MIB;
+
+/// A quarter is left for what the caches do not count: their tables, and gaps in the heap.
+fn cache_bytes(target: u64) -> usize {
+    (target.saturating_sub(BASE) / 4 * 3).max(CACHE_MIN) as usize
+}
+
+impl Osd {
+    /// Tells the store the size of its caches.
+    pub(crate) fn update_cache_bytes(&self, cx: &mut Cx) {
+        cx.out.push(Output::CacheBytes(cache_bytes(self.cfg.u64("osd_memory_target"))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn caches_get_most_of_what_is_above_the_base() {
+        let default = types::options::Config::daemon().u64("osd_memory_target");
+        assert_eq!([128 * MIB, default, 4096 * MIB].map(|target| cache_bytes(target) >> 20), [14, 56, 2936]);
+    }
+}

@@ -1,0 +1,76 @@
+//! Finds the rows of object or omap numbers that are dropped.
+
+use std::collections::{BTreeSet, btree_set};
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use super::cache::BlockCache;
+use super::merge::Merge;
+use super::segment::{Reading, tree_key};
+use super::version::Version;
+use crate::device::BlockDevice;
+use crate::kv::{KvError, Table};
+
+/// What a row that marks a key as removed takes besides the key, at most.
+const ROW_OVERHEAD: usize = 8;
+
+/// The keys of these rows, in order.
+pub struct Dropped<'a> {
+    device: &'a dyn BlockDevice,
+    cache: &'a BlockCache,
+    before: Arc<Version>,
+    table: Table,
+    /// The present number, and those that follow.
+    ids: Peekable<btree_set::IntoIter<u64>>,
+    /// The rows of the present number, and where they end.
+    rows: Option<(Merge<'a>, Vec<u8>)>,
+    /// How much space is left to mark them as removed.
+    room: usize,
+}
+
+impl<'a> Dropped<'a> {
+    pub fn new(
+        device: &'a dyn BlockDevice,
+        cache: &'a BlockCache,
+        before: Arc<Version>,
+        table: Table,
+        ids: impl IntoIterator<Item = u64>,
+    ) -> Self {
+        let ids = BTreeSet::from_iter(ids).into_iter().peekable();
+        Self { device, cache, before, table, ids, rows: None, room: usize::MAX }
+    }
+
+    /// Ends early if it would take more bytes than these to mark all keys as removed.
+    pub fn limit_to(&mut self, bytes: usize) {
+        self.room = bytes;
+    }
+
+    /// Must not be called again after it has returned `None`.
+    pub fn next(&mut self) -> Result<Option<Vec<u8>>, KvError> {
+        while let Some(&id) = self.ids.peek() {
+            let (rows, end) = match &mut self.rows {
+                Some(present) => present,
+                none => {
+                    let [from, end] = [id, id + 1].map(|id| tree_key(self.table, &id.to_be_bytes()));
+                    let reading = Reading::Blocks(self.cache);
+                    none.insert((Merge::range(self.device, reading, self.before.clone(), &from, &end)?, end))
+                }
+            };
+            while rows.next()? && rows.key() < end.as_slice() {
+                if rows.value().is_some() {
+                    let Some(room) = self.room.checked_sub(rows.key().len() + ROW_OVERHEAD) else { return Ok(None) };
+                    self.room = room;
+                    return Ok(Some(rows.key().to_vec()));
+                }
+            }
+            self.rows = None;
+            self.ids.next();
+        }
+        Ok(None)
+    }
+
+    /// The numbers that may have further rows.
+    pub fn left_out(self) -> impl Iterator<Item = u64> {
+        self.ids
+    }
+}

@@ -1,0 +1,108 @@
+//! Disks that are full, and have much metadata: it can be removed, and then its space is free.
+
+use bytes::Bytes;
+use os::{Coll, ObjectRead, Transaction, TxOp};
+use store::sim::{CrashLoss, SimDisk};
+use store::{Options, Store, Superblock};
+use types::GHObject;
+
+use crate::gen_txn::{Rng, first_txn, object, superblock};
+
+const MIB: u64 = 1 << 20;
+const SIZE: u64 = 160 * MIB;
+const OMAPS: u64 = 40;
+const KEYS: usize = 400;
+const COLL: Coll = Coll::Meta;
+
+fn parts(disk: &SimDisk) -> (store::Devices, Superblock) {
+    match disk.is_raw() {
+        true => disk.raw_devices().unwrap(),
+        false => (disk.devices(), Superblock { size: 1 << 30, wal_ring: 8 * MIB, ..superblock() }),
+    }
+}
+
+fn open(disk: &SimDisk) -> Store {
+    let (devices, superblock) = parts(disk);
+    Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap()
+}
+
+fn check(disk: &SimDisk) {
+    let (devices, superblock) = parts(disk);
+    assert_eq!(store::fsck_devices(&devices, &superblock), []);
+}
+
+fn run(store: &Store, op: TxOp) {
+    store.submit(0, &Transaction { ops: vec![op] }).unwrap();
+    store.commit_step().unwrap();
+}
+
+fn write(oid: GHObject, len: usize) -> TxOp {
+    TxOp::Write { coll: COLL, oid, off: 0, data: Bytes::from(vec![7; len]), fadvise: 0 }
+}
+
+/// A raw device and a file system, each with 64 MB of omaps, in keys of this length, and data in the rest.
+fn full_disks(key_len: usize) -> [SimDisk; 2] {
+    [SimDisk::raw(SIZE, 8 * MIB, &[]), SimDisk::within(SIZE).0].map(|disk| {
+        let (store, mut rng) = (open(&disk), Rng(4));
+        store.submit(0, &first_txn()).unwrap();
+        let mut random = |len| (0..len).map(|_| rng.next() as u8).collect::<Vec<u8>>();
+        for n in 0..OMAPS {
+            let keys = (0..KEYS).map(|_| (random(key_len).into(), random(4000 - key_len).into())).collect();
+            run(&store, TxOp::OmapSet { coll: COLL, oid: object(n), keys });
+        }
+        store.close().unwrap();
+        let store = open(&disk);
+        for n in (1000..).take_while(|_| store.statfs().available > 3 * MIB) {
+            run(&store, write(object(n), 256 << 10));
+        }
+        store.close().unwrap();
+        disk
+    })
+}
+
+fn remove_every_other_omap(store: &Store) {
+    (0..OMAPS).step_by(2).for_each(|n| run(store, TxOp::Remove { coll: COLL, oid: object(n) }));
+}
+
+fn assert_others_are_whole(store: &Store) {
+    for n in (1..OMAPS).step_by(2) {
+        assert_eq!(store.omap_range(COLL, &object(n), None, usize::MAX).unwrap().0.len(), KEYS);
+    }
+}
+
+/// With short keys it is the merges that would need more space than there is, with long ones the removals themselves.
+#[test]
+fn removed_omaps_give_their_space_back_without_further_writes() {
+    for key_len in [16, 3900] {
+        for disk in full_disks(key_len) {
+            let store = open(&disk);
+            remove_every_other_omap(&store);
+            store.close().unwrap();
+            check(&disk);
+            let store = open(&disk);
+            store.commit_step().unwrap();
+            let space = store.statfs();
+            assert!(space.available > SIZE / 16, "keys of {key_len}, raw {}: {space:?}", disk.is_raw());
+            assert_others_are_whole(&store);
+            store.close().unwrap();
+            check(&disk);
+        }
+    }
+}
+
+#[test]
+fn removed_omaps_are_replayed_on_a_full_disk() {
+    for disk in full_disks(3900) {
+        let (store, mut rng) = (open(&disk), Rng(1));
+        remove_every_other_omap(&store);
+        let disk = disk.crash(CrashLoss::Random, &mut |n| rng.below(n));
+        let store = open(&disk);
+        // A map, without which an OSD cannot start.
+        let mut map = object(0);
+        map.hobj.pool = -1;
+        run(&store, write(map, 64 << 10));
+        assert_others_are_whole(&store);
+        store.close().unwrap();
+        check(&disk);
+    }
+}
