@@ -621,6 +621,9 @@ def journals() -> Iterator[Call]:
     yield call('client_update_state', s('z') + u8(1))
     yield call('client_commit', s('c') + position((0, 6, 1)))
     yield call('tag_create', u64(7, 1) + s('tag'))
+    yield call('client_register', s('d', ''))
+    yield call('get_client', s('d'))
+    yield call('client_unregister', s('d'))
     yield call('client_unregister', s('b'))
     yield call('client_unregister', s('b'))
     for after, count in (('', 1), ('a', 5), ('', 1000)):

@@ -80,7 +80,7 @@ pub fn get(ctx: &mut dyn ClsContext, bytes: Bytes, out: &mut Encoder) -> Result<
     Ok(0)
 }
 
-/// A new client starts at the position of the slowest one.
+/// A new client starts at the position of the slowest one that is connected.
 pub fn register(ctx: &mut dyn ClsContext, bytes: Bytes, _: &mut Encoder) -> Result<i32> {
     let (id, data): (ByteStr, Bytes) = input(bytes)?;
     header::check(ctx)?;
@@ -90,6 +90,10 @@ pub fn register(ctx: &mut dyn ClsContext, bytes: Bytes, _: &mut Encoder) -> Resu
     let mut slowest: Option<ObjectSetPosition> = None;
     let mut clients = all();
     while let Some((_, client)) = clients.next_as::<Client>(ctx)? {
+        // The journal may have been trimmed beyond its position.
+        if client.state == DISCONNECTED {
+            continue;
+        }
         let at = |set: &ObjectSetPosition| set.positions.first().map(|p| (p.tag_tid, p.entry_tid));
         // One that has committed nothing is the slowest.
         if slowest.as_ref().is_none_or(|slowest| at(&client.committed) < at(slowest)) {
