@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use denc::{ByteStr, DecodeError, Decoder, Encoder};
-use types::osd_op::{OSD_OP_SIZE, OsdOp, osd_flag};
+use types::osd_op::{OSD_OP_SIZE, OpArgs, OsdOp, op, osd_flag};
 use types::{
     EVersion, EntityName, Epoch, HObject, ObjectLocator, OsdReqId, PgId, RequestRedirect, SnapId, SpgId, UTime, Version,
 };
@@ -54,6 +54,20 @@ impl Default for MOSDOp {
 }
 
 impl MOSDOp {
+    /// The data that it brings, and what it reads.
+    pub fn memory_needed(&self) -> u64 {
+        /// A read may ask for any length; objects are rarely larger than this.
+        const READ_MAX: u64 = 16 << 20;
+        let of = |o: &OsdOp| {
+            let read = match (o.op, &o.args) {
+                (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. }) => (*length).min(READ_MAX),
+                _ => 0,
+            };
+            o.indata.len() as u64 + read
+        };
+        self.ops.iter().map(of).sum()
+    }
+
     /// The id of the operation, which resends share: the one that the sender gave, or its own name and the header's
     /// tid.
     pub fn reqid(&self, sender: EntityName, tid: u64) -> OsdReqId {

@@ -111,5 +111,5 @@ impl DeferredMessages {
 }
 
 fn client_bytes(msg: &Message) -> u64 {
-    if let Body::MOSDOp(op) = &msg.body { pg::client_load::cost(op) } else { 0 }
+    if let Body::MOSDOp(op) = &msg.body { op.memory_needed() } else { 0 }
 }

@@ -18,7 +18,7 @@ use node::{ConnId, Level, Now, Peer};
 use types::errno::{EIO, ENOSPC, ESHUTDOWN};
 use types::{EVersion, EntityAddrVec, EntityName, HObject, LogEntry, OsdOp, OsdReqId, features, op, osd_flag};
 
-use crate::client_load::{Share, cost};
+use crate::client_load::Share;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::injected_bugs::{self, Bug};
@@ -321,7 +321,7 @@ impl Pg {
                     Ok(access) => {
                         let session = session.clone();
                         let (prefetched, copied, lock) = (Vec::new(), None, Lock::None);
-                        let share = env.tracker.client_load().take(cost(&msg));
+                        let share = env.tracker.client_load().take(msg.memory_needed());
                         let trace = env.tracker.begin(since, env.now);
                         let op = ClientOp {
                             conn,

@@ -7,9 +7,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use messages::MOSDOp;
-use types::osd_op::{OpArgs, op};
-
 /// The sum of all shares.
 #[derive(Debug, Clone, Default)]
 pub struct ClientLoad(Arc<Counts>);
@@ -67,21 +64,6 @@ impl Drop for Share {
     fn drop(&mut self) {
         self.release();
     }
-}
-
-/// A read may ask for any length; objects are rarely larger than this.
-const READ_MAX: u64 = 16 << 20;
-
-/// The memory that an operation needs: the data that it brings, and what it reads.
-pub fn cost(msg: &MOSDOp) -> u64 {
-    let of = |o: &types::OsdOp| {
-        let read = match (o.op, &o.args) {
-            (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. }) => (*length).min(READ_MAX),
-            _ => 0,
-        };
-        o.indata.len() as u64 + read
-    };
-    msg.ops.iter().map(of).sum()
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use foldhash::HashMap;
-use messages::{DecodeError, Message};
+use messages::{Body, DecodeError, Message};
 use msgr::{Detached, LinkError, TxQueue};
 use node::ConnId;
 use os::Coll;
@@ -252,6 +252,13 @@ impl Worker {
     }
 }
 
+/// What a message of this length takes of a worker's room. The node serves all that it was handed, however little of the
+/// replies the client reads, so these count as well.
+fn cost_of(msg: &Message, len: usize) -> u64 {
+    let needed = if let Body::MOSDOp(op) = &msg.body { op.memory_needed() } else { 0 };
+    needed.max(len as u64).max(MESSAGE_MIN)
+}
+
 impl Sockets for Worker {
     fn advance(&mut self, now: Duration, link: LinkId) -> Step {
         let room = self.room();
@@ -266,9 +273,10 @@ impl Sockets for Worker {
         let has_more_to_send = connection.transmit().len() != unsent;
         match next {
             Ok(Some(frame)) => {
-                let (cost, kind) = ((frame.len() as u64).max(MESSAGE_MIN), frame.kind);
+                let (len, kind) = (frame.len(), frame.kind);
                 match Message::decode(frame, connection.features()) {
                     Ok(msg) => {
+                        let cost = cost_of(&msg, len);
                         self.handed += cost;
                         self.reports.push(Report::Message { conn, msg, cost, ahead: None });
                         self.flow.took_message(link);
@@ -310,5 +318,19 @@ impl Sockets for Worker {
             self.flow.forget(link);
             self.reports.push(Report::Lost { conn: served.conn, error });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::osd_op::{OsdOp, op};
+
+    use super::*;
+
+    #[test]
+    fn a_read_costs_what_its_reply_takes() {
+        let read =
+            |len| messages::MOSDOp { ops: vec![OsdOp::extent(op::READ, 0, len, Bytes::new())], ..Default::default() };
+        assert_eq!([1, 4 << 20].map(|len| cost_of(&Message::new(read(len)), 200)), [MESSAGE_MIN, 4 << 20]);
     }
 }
