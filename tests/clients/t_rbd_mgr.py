@@ -217,3 +217,15 @@ def tasks_and_schedules_outlive_the_manager(t: Context) -> None:
 
 
 tasks_and_schedules_outlive_the_manager.own_cluster = True  # type: ignore[attr-defined]
+
+
+@test
+def a_task_without_a_pool_is_for_the_configured_one(t: Context) -> None:
+    pool, rbd = with_images(t)
+    rbd('create', '--size', '16M', pool + '/disk')
+    t.clients.ceph('config', 'set', 'global', 'rbd_default_pool', pool)
+    try:
+        assert told(t.clients.ceph('rbd', 'task', 'add', 'remove', 'disk'))['refs']['pool_name'] == pool
+    finally:
+        t.clients.ceph('config', 'rm', 'global', 'rbd_default_pool')
+    t.clients.wait('the image to be removed', lambda: rbd('ls', pool).text == '', 30)

@@ -485,8 +485,11 @@ def new_images_follow_the_options_of_their_pool(t: Context) -> None:
     shapes = []
     for name, program in (('ours', i.ours), ('debian', i.debian)):
         program('create', '--size', '4M', name)
+        for key in ('.rbd.csi.ceph.com/limit', 'inherited'):
+            i.debian('image-meta', 'set', name, key, '1')
         program('snap', 'create', name + '@s')
         program('clone', name + '@s', f'{i.pool}/{name}-clone')
+        assert json.loads(i.debian('image-meta', 'ls', '--format', 'json', name + '-clone').text) == {'inherited': '1'}, name
         infos = [json.loads(i.debian('info', '--format', 'json', image).text) for image in (name, name + '-clone')]
         shapes.append([(info['data_pool'], info['features'], info['order']) for info in infos])
     assert shapes[0] == shapes[1], shapes

@@ -9,6 +9,7 @@ use types::command::{Args, Command};
 use types::errno::EACCES;
 
 use crate::commands::{Reply, command_of};
+use crate::images::{DEFAULT_POOL, IMAGE_ARGS};
 use crate::mgr::Mgr;
 
 const ACCESS_DENIED: &str = "access denied: does your client key have mgr caps? See \
@@ -51,16 +52,13 @@ fn module_of(command: &Command) -> &'static str {
     }
 }
 
-/// `rbd_default_pool`.
-const DEFAULT_POOL: &str = "rbd";
-
 /// The pool and namespace that a command about images is for: `[POOL/[NAMESPACE/]]IMAGE` of a task, or `[POOL[/NAMESPACE]]`
 /// of statistics. `None` if it names no place, or none that exists.
 fn place_of_images(module: &str, args: &Args) -> Option<(String, String)> {
     if module != "rbd_support" {
         return None;
     }
-    let image = ["image_spec", "image_id_spec"].iter().find_map(|name| args.text(name));
+    let image = IMAGE_ARGS.iter().find_map(|name| args.text(name));
     let spec = match image {
         Some(image) => image.rsplit_once('/').map_or(DEFAULT_POOL, |(place, _)| place).to_owned(),
         None if args.prefix().starts_with("rbd perf image ") => args.text("pool_spec").unwrap_or_default(),

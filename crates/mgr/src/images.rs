@@ -18,6 +18,23 @@ use crate::commands::{Client, Reply, Row, Run};
 use crate::image_load::{ImageLoad, ImageLoads};
 use crate::progress::Progress;
 
+/// The arguments that name an image, …
+pub(crate) const IMAGE_ARGS: [&str; 2] = ["image_spec", "image_id_spec"];
+/// … and the pool that they mean if they name none.
+pub(crate) const DEFAULT_POOL: &str = "rbd";
+
+/// A command that names an image without a pool, with the configured one (`rbd_default_pool`) if that is another.
+pub(crate) fn with_default_pool(cmd: &[String], pool: &str) -> Option<String> {
+    if pool == DEFAULT_POOL {
+        return None;
+    }
+    let mut args: serde_json::Value = serde_json::from_str(&cmd.concat()).ok()?;
+    let name = IMAGE_ARGS.into_iter().find(|name| args.get(name).is_some())?;
+    let image = args[name].as_str().filter(|image| !image.contains('/'))?;
+    args[name] = format!("{pool}/{image}").into();
+    Some(args.to_string())
+}
+
 const fn row(perm: &'static str, sig: &'static str, help: &'static str) -> Row {
     Row { command: Command { sig, help, module: "mgr", perm, flags: FLAG_MGR }, run: Run::Images { counts: false } }
 }

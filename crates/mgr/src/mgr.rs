@@ -474,6 +474,9 @@ impl Mgr {
         input: Bytes,
         out: &mut Vec<Output>,
     ) -> Option<ToMonitor> {
+        // Before capabilities are checked, so that they are for the same pool as the task.
+        let with_pool = images::with_default_pool(cmd, self.config.str("rbd_default_pool"));
+        let cmd = with_pool.as_ref().map_or(cmd, std::slice::from_ref);
         let outcome = match self.refusal(client.conn, cmd, false) {
             Some(refusal) => Outcome::Reply(refusal),
             None => self.run_command(now, map, cmd),

@@ -97,8 +97,13 @@ fn attach(parent: &Image, pool: &Pool, id: &str, spec: &ParentSpec, size: u64, o
 }
 
 fn copy_metadata(parent: &Image, pool: &Pool, to: &str) -> Result<()> {
-    let all = metadata(parent)?;
+    let all = inherited_metadata(parent)?;
     if all.is_empty() { Ok(()) } else { pool.change(to, "metadata_set", &to_bytes(&all, 0)) }
+}
+
+/// What clones and mirrors get of [`metadata`]. Programs such as ceph-csi name keys `.rbd…` so that they stay with one image.
+pub(crate) fn inherited_metadata(image: &Image) -> Result<SortedMap<ByteStr, Bytes>> {
+    Ok(metadata(image)?.into_iter().filter(|(key, _)| !key.as_bytes().starts_with(b".rbd")).collect())
 }
 
 /// The key-value pairs of `rbd image-meta`.

@@ -10,7 +10,7 @@ use sorted::{SortedMap, SortedSet};
 use types::errno::{EINVAL, EIO, ENOENT};
 use types::{SNAP_HEAD, SnapId};
 
-use crate::clone::{IMPLICIT, metadata};
+use crate::clone::{IMPLICIT, inherited_metadata};
 use crate::cluster::{Pool, Result};
 use crate::header::{Header, Snap};
 use crate::image::Image;
@@ -208,7 +208,7 @@ impl Image {
     /// `ImageStateHeader` and `ImageState`.
     fn write_mirror_state(&self, header: &Header, snap: SnapId) -> Result<()> {
         let limit = self.snap_limit()?.unwrap_or(u64::MAX);
-        let metadata = metadata(self)?;
+        let metadata = inherited_metadata(self)?;
         let mut e = Encoder::new(types::features::ALL);
         e.versioned(1, 1, |e| e.u32(1));
         e.versioned(1, 1, |e| {

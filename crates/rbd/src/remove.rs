@@ -143,16 +143,25 @@ pub fn purge_trash(
     /// Others are removed by whoever moved them there.
     const BY_USERS: [u8; 2] = [directory::BY_USER, source::USER_PARENT];
     let is_due = |spec: &TrashSpec| BY_USERS.contains(&spec.source) && spec.deferment_end_time <= now;
-    for (id, spec) in directory::trash(pool)?.into_iter().filter(|(_, spec)| is_due(spec)) {
-        progress(0, 1)?;
-        match remove_from_trash(pool, &id.to_string(), now, progress) {
-            // ENOENT: it has just been removed.
-            Ok(()) | Err(ENOTEMPTY | EBUSY | EMLINK | ENOENT) => {}
-            Err(errno @ (ECANCELED | EBLOCKLISTED)) => return Err(errno),
-            Err(errno) => failed(&spec.name, errno),
+    let mut due: Vec<_> = directory::trash(pool)?.into_iter().filter(|(_, spec)| is_due(spec)).collect();
+    // A parent can be removed once its clones are.
+    loop {
+        let (before, mut parents) = (due.len(), Vec::new());
+        for (id, spec) in due {
+            progress(0, 1)?;
+            match remove_from_trash(pool, &id.to_string(), now, progress) {
+                Err(ENOTEMPTY) => parents.push((id, spec)),
+                // ENOENT: it has just been removed.
+                Ok(()) | Err(EBUSY | EMLINK | ENOENT) => {}
+                Err(errno @ (ECANCELED | EBLOCKLISTED)) => return Err(errno),
+                Err(errno) => failed(&spec.name, errno),
+            }
         }
+        if parents.len() == before {
+            return Ok(());
+        }
+        due = parents;
     }
-    Ok(())
 }
 
 /// Checks that the image can be removed, and removes snapshots in the trash that are no longer needed. ECHILD if only clones

@@ -812,3 +812,18 @@ fn an_image_stays_in_the_trash_until_its_deferment_ends() {
     let removed = [99, 100].map(|now| crate::remove_from_trash(&pool, &id, at(now), &quiet));
     assert_eq!(removed, [Err(types::errno::EPERM), Ok(())]);
 }
+
+#[test]
+fn one_purge_removes_a_chain_of_clones() {
+    let pool = Arc::new(Fake::default()).pool(10);
+    create(&pool, "0", OBJECT, &small()).expect("created");
+    for n in 0..3 {
+        let parent = Writer::open(&pool, &n.to_string()).expect("open");
+        parent.snap_create("s", Quiesce::Skip).expect("a snapshot");
+        clone(&parent, "s", &pool, &(n + 1).to_string(), &CloneOptions::default()).expect("cloned");
+        parent.snap_remove("s").expect("moved to the trash");
+    }
+    (0..4).for_each(|n| move_to_trash(&pool, &n.to_string(), UTime::ZERO));
+    assert_eq!(purge_trash(&pool, UTime::ZERO, &quiet, |name, errno| panic!("{name}: {errno}")), Ok(()));
+    assert_eq!(directory::trash(&pool).map(|trash| trash.len()), Ok(0));
+}

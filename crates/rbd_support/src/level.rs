@@ -5,7 +5,7 @@ use std::sync::Arc;
 use denc::ByteStr;
 use rbd::{Cluster, Pool};
 use types::PoolId;
-use types::errno::ENOENT;
+use types::errno::{EINVAL, ENOENT};
 
 use crate::mirror;
 use crate::objects::{self, image_pools};
@@ -81,7 +81,8 @@ impl Level {
         Ok(level)
     }
 
-    /// The level of a stored key; `None` if its namespace or image has been removed.
+    /// The level of a stored key; `None` if its namespace or image has been removed, or the image is no longer mirrored
+    /// with snapshots.
     ///
     /// # Errors
     /// If the pool cannot be read.
@@ -103,7 +104,12 @@ impl Level {
         }
         let Some(image) = image else { return Ok(Some(level(format!("{pool_name}/{nspace}/")))) };
         let prefix = if nspace.is_empty() { pool_name.to_owned() } else { format!("{pool_name}/{nspace}") };
-        match rbd::directory::name_of(&pool.other(pool.id, ByteStr::from(nspace)), image) {
+        let pool = pool.other(pool.id, ByteStr::from(nspace));
+        match rbd::mirror::global_id(&pool, image) {
+            Err(ENOENT | EINVAL) => return Ok(None),
+            mirrored => mirrored.map(drop)?,
+        }
+        match rbd::directory::name_of(&pool, image) {
             Ok((name, false)) => Ok(Some(level(format!("{prefix}/{name}")))),
             Ok((_, true)) | Err(ENOENT) => Ok(None),
             Err(errno) => Err(errno),

@@ -58,15 +58,16 @@ impl Start {
     pub fn parse(text: &str) -> Result<Self> {
         let bad = |why: &str| Failure::invalid(format!("Invalid start time {text}: {why}: {text}"));
         let unknown = || bad("Unknown string format");
-        let time = text.trim().rsplit_once(['T', ' ']).map_or(text.trim(), |(_, time)| time);
-        let zone_at = time.find(['+', '-', 'Z']).unwrap_or(time.len());
-        let (time, zone) = time.split_at(zone_at);
-        let (hour, minute) = hour_and_minute(time).ok_or_else(unknown)?;
+        let is_date = |date: &str| !date.contains(':');
+        let time = text.trim().split_once(['T', ' ']).filter(|(date, _)| is_date(date));
+        let time = time.map_or(text.trim(), |(_, time)| time);
+        let (time, zone) = time.split_at(time.find(['+', '-', 'Z', 'U', 'G']).unwrap_or(time.len()));
+        let (hour, minute) = hour_and_minute(time.trim()).ok_or_else(unknown)?;
         let zone = match zone {
             "" => None,
-            "Z" => Some(0),
+            "Z" | "UTC" | "GMT" => Some(0),
             zone => {
-                let (hour, minute) = hour_and_minute(&zone[1..]).ok_or_else(unknown)?;
+                let (hour, minute) = zone.strip_prefix(['+', '-']).and_then(offset).ok_or_else(unknown)?;
                 Some(if zone.starts_with('-') { -(hour * 60 + minute) } else { hour * 60 + minute })
             }
         };
@@ -94,6 +95,15 @@ fn hour_and_minute(text: &str) -> Option<(i32, i32)> {
     let (hour, minute) = (number(parts.next()?)?, number(parts.next()?)?);
     let seconds = parts.next().map_or(Some(0), number)?;
     (seconds < 60 && parts.next().is_none()).then_some((hour, minute))
+}
+
+/// Of a time zone: `02:30`, `0230` or `02`.
+fn offset(text: &str) -> Option<(i32, i32)> {
+    match text.len() {
+        _ if text.contains(':') => hour_and_minute(text),
+        4 => hour_and_minute(&format!("{}:{}", text.get(..2)?, text.get(2..)?)),
+        _ => hour_and_minute(&format!("{text}:00")),
+    }
 }
 
 impl std::fmt::Display for Start {
@@ -180,7 +190,10 @@ mod tests {
         }
         let shown = ["14:00", "14:00:30+02:00", "2020-01-01T10:30", "9:05-0330", "1:02Z"];
         let shown = shown.map(|text| Start::parse(text).map(|start| start.to_string()).unwrap_or_default());
-        assert_eq!(shown, ["14:00:00", "14:00:00+02:00", "10:30:00", "", "01:02:00+00:00"]);
+        assert_eq!(shown, ["14:00:00", "14:00:00+02:00", "10:30:00", "09:05:00-03:30", "01:02:00+00:00"]);
+        let zones = ["14:00+02", "14:00:00 +02:00", "14:00 UTC", "2020-01-01 14:00 -0500", "14:00+2h"];
+        let zones = zones.map(|text| Start::parse(text).ok().and_then(|start| start.zone));
+        assert_eq!(zones, [Some(120), Some(120), Some(0), Some(-300), None]);
         assert_eq!(Start::parse("noon").unwrap_err().text, "Invalid start time noon: Unknown string format: noon");
         assert_eq!(Start::parse("25:00").unwrap_err().text, "Invalid start time 25:00: hour must be in 0..23: 25:00");
     }

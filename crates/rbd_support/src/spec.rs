@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::failure::{Failure, Result};
 
-/// `rbd_default_pool`.
+/// The manager names the pool if `rbd_default_pool` is another one.
 const DEFAULT_POOL: &str = "rbd";
 
 /// `[POOL/[NAMESPACE/]]IMAGE`

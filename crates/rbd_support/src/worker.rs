@@ -1,5 +1,6 @@
 //! Runs the tasks and schedules of the cluster while its manager is active.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -27,6 +28,9 @@ use crate::{progress, python, stranded};
 const TASKS: &str = "rbd_task";
 /// Time between reading schedules and pools, which others may change, too.
 const REFRESH: Duration = Duration::from_secs(60);
+/// How many mirror snapshots are taken at a time: an image may have to wait for a client (Ceph:
+/// `max_concurrent_snap_create`).
+const MIRROR_SNAPS_MAX: usize = 10;
 /// Delay after an error.
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -53,6 +57,9 @@ impl Signal {
         *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
     }
 }
+
+/// What a schedule does when it is due.
+type Job = fn(&Worker, &Target) -> std::result::Result<(), Errno>;
 
 /// Schedules, and the signal for the thread that runs them.
 struct Scheduled {
@@ -116,8 +123,8 @@ impl Worker {
             }
         };
         run("image-tasks", Self::run_tasks);
-        run("trash-purge", |worker| worker.run_schedules(&worker.trash, Self::purge));
-        run("mirror-snaps", |worker| worker.run_schedules(&worker.mirrors, Self::mirror));
+        run("trash-purge", |worker| worker.run_schedules(&worker.trash, 1, Self::purge));
+        run("mirror-snaps", |worker| worker.run_schedules(&worker.mirrors, MIRROR_SNAPS_MAX, Self::mirror));
         run("stranded-images", Self::rescue);
     }
 
@@ -523,27 +530,43 @@ impl Worker {
 
     // --- schedules
 
-    fn run_schedules(&self, scheduled: &Scheduled, work: fn(&Self, &Target) -> std::result::Result<(), Errno>) {
+    /// Runs jobs when they are due, at most `jobs_max` at a time. One that is still running then is skipped.
+    fn run_schedules(&self, scheduled: &Scheduled, jobs_max: usize, work: Job) {
         let mut refresh_at = UTime::from_duration(clock::now().to_duration() + REFRESH);
-        while !self.is_stopped() {
-            let now = clock::now();
-            if now >= refresh_at {
-                let result = locked(&scheduled.schedules).refresh(&self.cluster, now);
-                let wait = if result.is_ok() { REFRESH } else { RETRY };
-                refresh_at = UTime::from_duration(now.to_duration() + wait);
+        let running = Mutex::new(BTreeSet::new());
+        let run = |target: Target| {
+            if let Err(errno) = work(self, &target) {
+                let (pool, nspace, image) = &target;
+                let why = types::errno::message(errno);
+                tracing::warn!("scheduled job failed: pool {pool}, namespace '{nspace}', image '{image}': {why}");
             }
-            let due = locked(&scheduled.schedules).take_due(now);
-            if let Some(target) = due {
-                if let Err(errno) = work(self, &target) {
-                    let (pool, nspace, image) = &target;
-                    let why = types::errno::message(errno);
-                    tracing::warn!("scheduled job failed: pool {pool}, namespace '{nspace}', image '{image}': {why}");
+            locked(&running).remove(&target);
+            scheduled.changed.set();
+        };
+        std::thread::scope(|scope| {
+            while !self.is_stopped() {
+                let now = clock::now();
+                if now >= refresh_at {
+                    let result = locked(&scheduled.schedules).refresh(&self.cluster, now);
+                    let wait = if result.is_ok() { REFRESH } else { RETRY };
+                    refresh_at = UTime::from_duration(now.to_duration() + wait);
                 }
-                continue;
+                if locked(&running).len() >= jobs_max {
+                    scheduled.changed.wait(RETRY);
+                    continue;
+                }
+                let due = locked(&scheduled.schedules).take_due(now);
+                if let Some(target) = due {
+                    if locked(&running).insert(target.clone()) {
+                        scope.spawn(move || run(target));
+                    }
+                    continue;
+                }
+                let next = locked(&scheduled.schedules).next_due().map_or(refresh_at, |next| next.min(refresh_at));
+                let left = next.to_duration().saturating_sub(now.to_duration());
+                scheduled.changed.wait(left.max(Duration::from_millis(10)));
             }
-            let next = locked(&scheduled.schedules).next_due().map_or(refresh_at, |next| next.min(refresh_at));
-            scheduled.changed.wait(next.to_duration().saturating_sub(now.to_duration()).max(Duration::from_millis(10)));
-        }
+        });
     }
 
     fn pool_of(&self, (id, nspace, _): &Target) -> std::result::Result<Pool, Errno> {
