@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 
 from cluster import Cluster, run
+from run import Skip
 
 TESTS = []
 MIB = 1 << 20
@@ -170,3 +171,35 @@ def an_osd_whose_device_shrank_or_is_taken_says_so_in_one_line_and_has_all_data_
         c.kill('osd.0')
         c.check(range(20))
         c.start('osd.0')
+
+
+@test
+def stores_that_are_read_only_can_be_checked_and_exported(t):
+    with Disks() as disks, Lab(t.binary, ['--osd-size', '1G']) as c:
+        block = disks.make('block', 1024 * MIB)
+        if block not in disks.loops:
+            raise Skip('needs loop devices')
+        c.stop('osd.0')
+        os.rename(os.path.join(c.osd(0), 'store'), os.path.join(c.folder, 'old'))
+        c.store('mkfs', '--dir', c.osd(0), '--block', block)
+        c.start('osd.0')
+        c.pool('p', pgs=1)
+        c.wait_clean()
+        c.put('o', b'data' * 300000)
+        pg = c.json('osd', 'map', 'p', 'o')['pgid']
+        c.kill_all()
+        # Each in a mount namespace of its own, where the OSD's folder is read-only.
+        read_only = ['unshare', '--mount', 'sh', '-c', 'mount -o bind,ro "$0" "$0" && exec "$@" --dir "$0"']
+        subprocess.run(['blockdev', '--setro', block], check=True)
+        try:
+            for osd in (0, 1):
+                exported = disks.file('export.%d' % osd)
+                for command in (['fsck'], ['export', pg, exported]):
+                    done = run([*read_only, c.osd(osd), c.binary, 'store', *command])
+                    assert done.rc == 0, done
+                assert os.path.getsize(exported) > MIB
+            os.symlink(block, os.path.join(c.osd(0), 'block.db'))
+            repair = c.store('repair', '--dir', c.osd(0), rc=1)
+            assert 'wipe' not in repair.text + repair.errors, repair
+        finally:
+            subprocess.run(['blockdev', '--setrw', block], check=True)

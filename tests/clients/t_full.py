@@ -94,6 +94,30 @@ def a_cluster_that_fills_waits_and_goes_on_when_objects_are_deleted(t):
 
 
 @test
+def a_cluster_that_is_full_of_omaps_has_space_again_when_some_are_deleted(t):
+    import rados
+    with Cluster(t.binary, options=['--osd-size', '1G']) as c:
+        c.pool('p')
+        cluster = rados.Rados(conffile=c.conf, conf=dict(rados_osd_op_timeout='8'))
+        cluster.connect(timeout=30)
+        io = cluster.open_ioctx('p')
+        try:
+            for n in range(2000):
+                with rados.WriteOpCtx() as op:
+                    io.set_omap(op, tuple(os.urandom(1000).hex() for _ in range(500)), (b'',) * 500)
+                    io.operate_write_op(op, 'index%d' % (n % 8))
+            raise AssertionError('it is never full')
+        except rados.TimedOut:
+            all_run(c)
+        for n in range(3):
+            c.rados('-p', 'p', 'rm', 'index%d' % n, '--force-full')
+        c.wait('free space', lambda: all(osd['kb_avail'] > 200 << 10 for osd in c.json('osd', 'df')['nodes']), 60)
+        c.wait('no OSD to be full', lambda: 'OSD_FULL' not in c.ceph('health').text, 60)
+        io.write_full('data', body('data'))
+        all_run(c)
+
+
+@test
 def a_replica_that_is_smaller_than_its_primaries_does_not_end_though_no_monitor_says_that_it_is_full(t):
     with Cluster(t.binary, options=['--osds', '2', '--osd-size', '1G']) as c:
         set_size(c, 384 << 20)

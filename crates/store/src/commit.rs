@@ -18,6 +18,7 @@ use bytes::BytesMut;
 use crate::alloc::Phys;
 use crate::device::BlockDevice;
 use crate::direct_writes::{DirectWrites, Seq};
+use crate::kv::Table;
 use crate::onode::BLOCK;
 use crate::overlay::Overlay;
 use crate::record::{Piece, Record};
@@ -354,7 +355,7 @@ impl Committer {
     /// See [`crate::kv::KvBase::tidy`].
     fn tidy(&self) -> Result<bool, String> {
         let base = self.shared.read_state().layers.base.clone();
-        let tidied = base.tidy(self.shared.is_nearly_full()).map_err(|e| self.fail("metadata cannot be merged", e))?;
+        let tidied = base.tidy(self.shared.shortage()).map_err(|e| self.fail("metadata cannot be merged", e))?;
         if tidied {
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
         }
@@ -362,10 +363,18 @@ impl Committer {
     }
 
     /// Removed metadata frees no space before its checkpoint, and no write may be admitted that would lead to one.
-    fn freeze_if_nearly_full(&self) {
-        if self.shared.is_nearly_full() {
-            self.shared.write_state().freeze();
+    /// `next_txn` is the number that the next transaction had a moment ago.
+    fn freeze_if_nearly_full(&self, next_txn: u64) {
+        if self.shared.shortage().is_some() {
+            let mut state = self.shared.write_state();
+            if state.next_txn == next_txn || state.layers.active.drops(Table::Omap).next().is_some() {
+                state.freeze();
+            }
         }
+    }
+
+    fn next_txn(&self) -> u64 {
+        self.shared.read_state().next_txn
     }
 
     // Without threads.
@@ -373,7 +382,7 @@ impl Committer {
     /// If nothing is queued, does what the checkpoint thread does when it is idle.
     pub fn idle_step(&self) -> Result<(), String> {
         if locked(&self.queue).items.is_empty() && !self.failed() {
-            self.freeze_if_nearly_full();
+            self.freeze_if_nearly_full(self.next_txn());
             while self.checkpoint()? || self.tidy()? {}
         }
         Ok(())
@@ -537,9 +546,10 @@ impl Committer {
             if self.tidy()? {
                 continue;
             }
+            let next_txn = self.next_txn();
             self.wait_for_progress(seen);
             if self.progress_count() == seen {
-                self.freeze_if_nearly_full();
+                self.freeze_if_nearly_full(next_txn);
             }
         }
     }
@@ -556,8 +566,8 @@ impl Committer {
     }
 
     /// Waits for checkpoints, so that freed blocks become available. Called by the submitting thread when the disk is
-    /// nearly full.
-    pub fn reclaim(&self, threads: bool) -> Result<(), String> {
+    /// nearly full. Ends early if `gives_up`.
+    pub fn reclaim(&self, threads: bool, gives_up: &dyn Fn() -> bool) -> Result<(), String> {
         if !threads {
             let done = self.step()?;
             locked(&self.unreported).extend(done.tokens);
@@ -567,7 +577,7 @@ impl Committer {
         self.shared.write_state().freeze();
         loop {
             let seen = self.progress_count();
-            if self.oldest_frozen().is_none() || self.failed() {
+            if self.oldest_frozen().is_none() || self.failed() || gives_up() {
                 return Ok(());
             }
             self.notify_progress();

@@ -172,11 +172,29 @@ impl Layout {
     }
 }
 
+/// What is done with a file or device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Works on a file system or device that is read-only, too.
+    Read,
+    Write,
+    /// As `Write`, and creates a file that is missing.
+    Create,
+}
+
+impl Access {
+    pub(crate) fn options(self) -> OpenOptions {
+        let mut options = OpenOptions::new();
+        options.read(true).write(self != Self::Read).create(self == Self::Create).truncate(false);
+        options
+    }
+}
+
 impl Devices {
-    pub(crate) fn open_files(dir: &Path, create: bool) -> io::Result<Self> {
+    pub(crate) fn open_files(dir: &Path, access: Access) -> io::Result<Self> {
         let volume = Volume::new(Some(Arc::new(FolderVolume::open(dir)?)));
         let open = |name: &str| -> io::Result<Arc<dyn BlockDevice>> {
-            let file = FileDevice::open(&dir.join(name), create);
+            let file = FileDevice::open_for(&dir.join(name), access);
             let below = Arc::new(file.map_err(|e| io::Error::new(e.kind(), format!("`{name}`: {e}")))?);
             Ok(Arc::new(WaitForSpace { below, volume: volume.clone() }))
         };
@@ -220,7 +238,11 @@ const DIRECT_READ: usize = 1 << 20;
 
 impl FileDevice {
     pub fn open(path: &Path, create: bool) -> io::Result<Self> {
-        let file = OpenOptions::new().read(true).write(true).create(create).truncate(false).open(path)?;
+        Self::open_for(path, if create { Access::Create } else { Access::Write })
+    }
+
+    fn open_for(path: &Path, access: Access) -> io::Result<Self> {
+        let file = access.options().open(path)?;
         let len = file.metadata()?.len();
         Ok(Self::new(path, file, len, None))
     }
@@ -229,8 +251,8 @@ impl FileDevice {
     ///
     /// # Errors
     /// It is missing, read-only, in use, or something else.
-    pub fn open_disk(path: &Path) -> Result<Self, DeviceError> {
-        let (file, kind) = disk::open_exclusively(path)?;
+    pub(crate) fn open_disk(path: &Path, access: Access) -> Result<Self, DeviceError> {
+        let (file, kind) = disk::open_exclusively(path, access)?;
         let len = disk::len(&file).map_err(|e| DeviceError::new(path, e))?;
         Ok(Self::new(path, file, len / ALIGN as u64 * ALIGN as u64, Some(kind)))
     }

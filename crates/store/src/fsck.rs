@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 
 use os::Coll;
@@ -10,7 +11,7 @@ use sorted::SortedMap;
 
 use crate::alloc::{Allocator, Phys};
 use crate::chunk_map::CountedOwners;
-use crate::device::Devices;
+use crate::device::{Access, Devices};
 use crate::extent::Extent;
 use crate::key;
 use crate::kv::{self, KvError, Table};
@@ -43,6 +44,8 @@ pub enum Remedy {
     ExtendBlock,
     /// Other copies of the PG have the data, and can repair it.
     OtherCopy,
+    /// An object of the OSD itself, such as a map, of which other OSDs have no copy. It may be outdated.
+    OwnObject,
     /// The store is in use, and was not checked.
     InUse,
     /// Nothing in the store tells what was there.
@@ -61,7 +64,7 @@ pub fn fsck(dir: &Path) -> Vec<Finding> {
         // Take the lock only if there is a store, so that fsck creates no files.
         let superblock = Superblock::read(dir)?;
         let lock = superblock::lock(dir)?;
-        Ok((superblock, lock, open_existing(dir)?))
+        Ok((superblock, lock, open_existing(dir, Access::Read)?))
     };
     match open() {
         Ok((superblock, _lock, devices)) => fsck_files(&devices, &superblock),
@@ -101,8 +104,13 @@ pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> 
     found
 }
 
-/// Where an object is damaged, and why.
-type Bad = (u64, String);
+/// Where an object is damaged, and why its first block there is.
+type Bad = (Range<u64>, String);
+
+/// Whether two blocks are damaged in the same way. Messages about checksums differ in their numbers.
+fn is_alike(a: &str, b: &str) -> bool {
+    a == b || [a, b].iter().all(|why| why.contains("crc32c is"))
+}
 
 /// The numbers of all objects' rows.
 #[derive(Default)]
@@ -124,7 +132,7 @@ struct Used {
     /// Which blocks have several owners according to the table, and according to the objects.
     recorded: BTreeMap<u32, Owners>,
     counted: BTreeMap<u32, Owners>,
-    /// Blocks that cannot be read, and why.
+    /// Shared blocks that cannot be read, and why.
     bad: BTreeMap<Phys, String>,
 }
 
@@ -134,14 +142,15 @@ impl Used {
         Self { alloc, recorded: BTreeMap::new(), counted: BTreeMap::new(), bad: BTreeMap::new() }
     }
 
-    /// Counts an owner of a block that has another one already; `false` if it should have only one.
-    fn count(&mut self, phys: Phys) -> bool {
+    fn is_recorded_as_shared(&self, phys: Phys) -> bool {
         let (group, bit) = place(phys);
-        let shared = self.recorded.get(&group).is_some_and(|owners| owners.blocks() & bit != 0);
-        if shared {
-            self.counted.entry(group).or_default().add(bit);
-        }
-        shared
+        self.recorded.get(&group).is_some_and(|owners| owners.blocks() & bit != 0)
+    }
+
+    /// Counts an owner of a block that has another one already.
+    fn count(&mut self, phys: Phys) {
+        let (group, bit) = place(phys);
+        self.counted.entry(group).or_default().add(bit);
     }
 }
 
@@ -303,7 +312,8 @@ impl Check<'_> {
     fn owners(&mut self) {
         let Used { recorded, counted, .. } = &mut self.used;
         let (recorded, counted) = (std::mem::take(recorded), std::mem::take(counted));
-        for (group, _) in recorded.iter().filter(|(group, owners)| counted.get(*group) != Some(*owners)) {
+        let groups: BTreeSet<&u32> = recorded.keys().chain(counted.keys()).collect();
+        for group in groups.into_iter().filter(|group| counted.get(group) != recorded.get(group)) {
             let first = u64::from(*group) * GROUP;
             let line = format!("more or fewer objects share blocks from {first} on than is recorded");
             self.report(line, Remedy::CountOwners);
@@ -312,18 +322,17 @@ impl Check<'_> {
 
     /// Reports adjacent blocks that are damaged in the same way in one line: on a dying disk that can be all of them.
     fn report_bad(&mut self, owner: &str, bad: &[&Bad]) {
-        // The OSD's own objects, above all its maps, have no copy on other OSDs.
-        let remedy = if owner.starts_with("meta ") { Remedy::None } else { Remedy::OtherCopy };
-        for run in bad.chunk_by(|a, b| a.0 + BLOCK == b.0 && a.1 == b.1) {
-            let (at, why) = run[0];
-            let to = if run.len() == 1 { String::new() } else { format!(" to {}", at + run.len() as u64 * BLOCK) };
+        let remedy = if owner.starts_with("meta ") { Remedy::OwnObject } else { Remedy::OtherCopy };
+        for run in bad.chunk_by(|a, b| a.0.end == b.0.start && is_alike(&a.1, &b.1)) {
+            let (at, end, why) = (run[0].0.start, run[run.len() - 1].0.end, &run[0].1);
+            let to = if end - at == BLOCK { String::new() } else { format!(" to {end}") };
             self.report(format!("{owner} at {at}{to}: {why}"), remedy);
         }
     }
 
     /// Reads the blocks of a chunk, and returns those that are damaged.
     fn blocks(&mut self, chunk: &Chunk, first: u64, owner: &str) -> Vec<Bad> {
-        let mut bad = Vec::new();
+        let mut bad: Vec<Bad> = Vec::new();
         for (i, block) in (first..).zip(&chunk.0) {
             let why = match block {
                 Block::Hole => None,
@@ -337,7 +346,10 @@ impl Check<'_> {
                 }
                 Block::Packed(..) => None,
             };
-            bad.extend(why.map(|why| (i * BLOCK, why)));
+            match (why, bad.last_mut()) {
+                (Some(why), Some((run, same))) if run.end == i * BLOCK && is_alike(&why, same) => run.end += BLOCK,
+                (why, _) => bad.extend(why.map(|why| (i * BLOCK..(i + 1) * BLOCK, why))),
+            }
         }
         bad
     }
@@ -348,21 +360,31 @@ impl Check<'_> {
         places: &[Phys],
         i: u64,
         owner: &str,
-        read: impl FnOnce(&Self) -> Result<(), String>,
+        read: impl Fn(&Self) -> Result<(), String>,
     ) -> Option<String> {
-        let mut is_first = true;
+        let (mut is_first, mut is_ours) = (true, None);
         for phys in places {
             is_first = self.used.alloc.claim(*phys);
-            if !is_first && !self.used.count(*phys) {
+            if is_first {
+                continue;
+            }
+            // If the checksum is right for this owner too, only the count is wrong.
+            if self.used.is_recorded_as_shared(*phys) || *is_ours.get_or_insert_with(|| read(self).is_ok()) {
+                self.used.count(*phys);
+            } else {
                 let line =
                     format!("{owner} at {}: block {phys} is used twice, or beyond the end of the disk", i * BLOCK);
                 self.report_lost(line);
             }
         }
-        if is_first && let Err(why) = read(self) {
-            self.used.bad.insert(places[0], why);
+        if !is_first {
+            return self.used.bad.get(&places[0]).cloned();
         }
-        self.used.bad.get(&places[0]).cloned()
+        let why = read(self).err()?;
+        if self.used.is_recorded_as_shared(places[0]) {
+            self.used.bad.insert(places[0], why.clone());
+        }
+        Some(why)
     }
 
     fn read(&self, block: &Block) -> Result<(), String> {

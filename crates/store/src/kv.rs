@@ -93,9 +93,9 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn range(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Rows<'_>, KvError>;
     /// Applies all changes and the mark atomically and durably.
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError>;
-    /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. Returns whether
-    /// it did; then [`Self::refresh`] must follow.
-    fn tidy(&self, _is_nearly_full: bool) -> Result<bool, KvError> {
+    /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. `gain_min`:
+    /// the disk is nearly full, and so many bytes would help. Returns whether it took one; then [`Self::refresh`] must follow.
+    fn tidy(&self, _gain_min: Option<u64>) -> Result<bool, KvError> {
         Ok(false)
     }
     fn set_cache_bytes(&self, _bytes: usize) {}

@@ -8,7 +8,7 @@ use sorted::SortedMap;
 
 use crate::alloc::{Allocator, Phys};
 use crate::chunk_map::CountedOwners;
-use crate::device::Devices;
+use crate::device::{Access, Devices};
 use crate::key;
 use crate::key_filter::KeyFilter;
 use crate::kv::{KvBase, Table};
@@ -24,11 +24,11 @@ use crate::superblock::Superblock;
 use crate::wal::{ReplayError, Wal};
 
 /// Opens the files of an existing store. An empty file means that data was lost, and must not pass for a new store.
-pub fn open_existing(dir: &Path) -> Result<Devices, OpenError> {
+pub fn open_existing(dir: &Path, access: Access) -> Result<Devices, OpenError> {
     if raw::is_linked(dir) {
-        return raw::open(dir);
+        return raw::open(dir, access);
     }
-    let devices = Devices::open_files(dir, false)?;
+    let devices = Devices::open_files(dir, access)?;
     if devices.kv.is_empty() {
         return Err(OpenError::EmptyFile("kv"));
     }

@@ -2,17 +2,18 @@
 //! dropped. What cannot be repaired is reported with advice.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::alloc::Allocator;
 use crate::chunk_map::{CountedOwners, owners_key};
-use crate::device::Devices;
+use crate::device::{Access, Devices};
 use crate::fsck::{Finding, Remedy, fsck_files};
 use crate::kv::{self, KvBase, KvError, Table};
 use crate::onode::{BLOCK, Chunk, Onode};
 use crate::overlay::{Layers, Overlay};
-use crate::owners::{Owners, parse_group_key, place};
+use crate::owners::{Owners, group_key, parse_group_key, place};
 use crate::raw;
 use crate::read::decode_row;
 use crate::recover::{Claimed, claim_blocks, open_existing, recover};
@@ -30,7 +31,7 @@ pub struct Repaired {
 /// Repairs the store in `dir`, which must not be in use; with `dry_run` only reports what it would do.
 ///
 /// # Errors
-/// If there is no store, or it is in use. A store that cannot be opened is not an error but a finding.
+/// If there is no store, it is in use, or a device cannot be used. A store that is too damaged to open is not an error but a finding.
 pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
     let restored = if raw::is_linked(dir) { raw::restore_superblock(dir, dry_run)? } else { None };
     if dry_run && let Some(line) = restored {
@@ -40,8 +41,11 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
     let superblock = Superblock::read(dir)?;
     let _lock = superblock::lock(dir)?;
     let disk = dir.display().to_string();
-    let mut done = match open_existing(dir) {
+    let mut done = match open_existing(dir, Access::Write) {
         Ok(devices) => repair_files(&devices, &superblock, &disk, dry_run)?,
+        // The data may well be intact, and the error says what to do.
+        Err(e @ OpenError::Device(_)) => return Err(e),
+        Err(OpenError::Io(e)) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
         Err(e) => Repaired {
             repaired: Vec::new(),
             unrepaired: vec![(e.to_string(), advice(Remedy::None, &disk, raw::is_linked(dir)))],
@@ -105,15 +109,19 @@ fn apply(devices: &Devices, superblock: &Superblock, findings: &[Finding]) -> Re
 /// Corrects the recorded owners of shared blocks and chunks.
 fn record_owners(base: Arc<dyn KvBase>, size: u64) -> Result<(), OpenError> {
     let layers = Layers::over(base.clone());
-    let counted = count_owners(&layers, size)?;
+    let mut counted = count_owners(&layers, size)?;
     let mut changes = Overlay::default();
     layers.scan_all::<KvError>(Table::Shared, &mut |key, row| {
-        let found = parse_group_key(key).and_then(|group| counted.get(&group)).map(|owners| denc::to_bytes(owners, 0));
+        let found =
+            parse_group_key(key).and_then(|group| counted.remove(&group)).map(|owners| denc::to_bytes(&owners, 0));
         if found.as_ref() != Some(row) {
             changes.set(Table::Shared, key.to_vec(), found);
         }
         Ok(())
     })?;
+    for (group, owners) in counted {
+        changes.set(Table::Shared, group_key(group), Some(denc::to_bytes(&owners, 0)));
+    }
     let mut chunk_owners = CountedOwners::default();
     layers.scan_all::<KvError>(Table::Object, &mut |_, row| {
         chunk_owners.add(&decode_row(Table::Object, row.clone())?);
@@ -156,6 +164,12 @@ fn advice(remedy: Remedy, disk: &str, is_raw: bool) -> String {
             "start the OSD: `ceph pg deep-scrub PG` finds the damage, and `ceph pg repair PG` (or a client's \
                             read) repairs it from another copy"
                 .to_owned()
+        }
+        Remedy::OwnObject => {
+            format!(
+                "start the OSD, which may not need this any more; if it does, {}",
+                advice(Remedy::None, disk, is_raw)
+            )
         }
         _ if is_raw => format!(
             "only other OSDs have this data: first try `spirula store export` for PGs that no other OSD has; then `spirula \
@@ -207,36 +221,67 @@ mod tests {
         assert_eq!(run(false), Repaired::default());
     }
 
-    #[test]
-    fn wrong_numbers_of_owners_keep_a_store_closed_until_they_are_counted_again() {
-        let (disk, superblock) = (SimDisk::new(), superblock());
-        let open = || Store::open_devices(disk.devices(), Options::default(), "sim", &superblock);
-        let (coll, object) =
-            (Coll::Meta, |name: &str| GHObject::from(HObject { oid: name.into(), ..HObject::default() }));
+    fn object(name: &str) -> GHObject {
+        HObject { oid: name.into(), ..HObject::default() }.into()
+    }
+
+    fn open(disk: &SimDisk) -> Result<Store, OpenError> {
+        Store::open_devices(disk.devices(), Options::default(), "sim", &superblock())
+    }
+
+    /// A disk where `b` is a clone of `a`, and whose only row of shared blocks is changed.
+    fn disk_with_owners(change: impl FnOnce(Owners) -> Option<Owners>) -> SimDisk {
+        let (disk, coll) = (SimDisk::new(), Coll::Meta);
         let data = Bytes::from(vec![7; 5 * BLOCK as usize]);
         let ops = vec![
             TxOp::MkColl { coll, bits: 0 },
             TxOp::Write { coll, oid: object("a"), off: 0, data, fadvise: 0 },
             TxOp::Clone { coll, oid: object("a"), dest: object("b") },
         ];
-        let store = open().unwrap();
+        let store = open(&disk).unwrap();
         store.submit(0, &Transaction { ops }).unwrap();
         store.close().unwrap();
-        BlockDevice::set_len(&*disk.block, superblock.size).unwrap();
+        BlockDevice::set_len(&*disk.block, superblock().size).unwrap();
 
         let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
         let rows: Vec<_> = base.range(Table::Shared, &[], &[0xff; 16]).unwrap().map(Result::unwrap).collect();
         let [(key, row)] = &rows[..] else { panic!("{rows:?}") };
-        let mut owners: Owners = denc::from_bytes(row.clone()).unwrap();
-        owners.add(1 << 3);
+        let owners = change(denc::from_bytes(row.clone()).unwrap());
         let mut wrong = Overlay::default();
-        wrong.set(Table::Shared, key.clone(), Some(denc::to_bytes(&owners, 0)));
+        wrong.set(Table::Shared, key.clone(), owners.map(|owners| denc::to_bytes(&owners, 0)));
         base.apply(&wrong, base.mark().unwrap()).unwrap();
-        drop(base);
+        disk
+    }
 
-        assert!(matches!(open(), Err(OpenError::Miscounted { first: 0, last: 127 })));
-        let done = repair_files(&disk.devices(), &superblock, "sim", false).unwrap();
-        assert!(done.repaired.len() == 1 && done.unrepaired.is_empty(), "{done:?}");
-        assert_eq!(open().unwrap().read(coll, &object("b"), 0, 1).unwrap().unwrap(), &[7][..]);
+    fn one_more(mut owners: Owners) -> Option<Owners> {
+        owners.add(1 << 3);
+        Some(owners)
+    }
+
+    /// How many findings are repaired, and how many are not.
+    fn repair_disk(disk: &SimDisk) -> (usize, usize) {
+        let done = repair_files(&disk.devices(), &superblock(), "sim", false).unwrap();
+        (done.repaired.len(), done.unrepaired.len())
+    }
+
+    #[test]
+    fn wrong_numbers_of_owners_keep_a_store_closed_until_they_are_counted_again() {
+        let disk = disk_with_owners(one_more);
+        assert!(matches!(open(&disk), Err(OpenError::Miscounted { first: 0, last: 127 })));
+        assert_eq!(repair_disk(&disk), (1, 0));
+        assert_eq!(open(&disk).unwrap().read(Coll::Meta, &object("b"), 0, 1).unwrap().unwrap(), &[7][..]);
+    }
+
+    #[test]
+    fn blocks_that_are_not_recorded_as_shared_are_counted_again() {
+        let disk = disk_with_owners(|_| None);
+        assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 0), (0, 0)]);
+    }
+
+    #[test]
+    fn damaged_objects_of_the_osd_are_named_once_each_and_prevent_no_repair() {
+        let disk = disk_with_owners(one_more);
+        disk.block.write_at(BLOCK, &[0; 5 * BLOCK as usize]).unwrap();
+        assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 2), (0, 2)]);
     }
 }

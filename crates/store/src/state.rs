@@ -321,10 +321,15 @@ impl Shared {
         }
     }
 
-    /// Whether the disk is about to take no more writes: OSDs are full at 95 %.
-    pub fn is_nearly_full(&self) -> bool {
+    /// If the disk is nearly full: the least amount of space that is worth some work to free.
+    pub fn shortage(&self) -> Option<u64> {
         let Statfs { available, total, .. } = self.statfs();
-        available < total / 16
+        (available < total / 8).then_some(total / 256)
+    }
+
+    /// Whether commits or checkpoints wait until somebody else frees space on the file system.
+    pub fn waits_for_space(&self) -> bool {
+        self.space().is_some_and(|space| space.is_full)
     }
 
     /// Whether more of what the file system has left waits for a checkpoint than can be written now. [`Self::statfs`]

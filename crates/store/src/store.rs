@@ -14,7 +14,7 @@ use types::Uuid;
 use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
 use crate::convert::convert;
-use crate::device::{Devices, Layout};
+use crate::device::{Access, Devices, Layout};
 use crate::kv::{self, KvError};
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
@@ -136,7 +136,7 @@ impl Store {
                 _ => {}
             }
         }
-        let devices = Devices::open_files(dir, true)?;
+        let devices = Devices::open_files(dir, Access::Create)?;
         devices.block.set_len(geometry.size)?;
         devices.block.sync()?;
         kv::open(devices.kv.clone(), 0)?;
@@ -176,7 +176,7 @@ impl Store {
         if superblock.size >= size {
             return Ok(superblock.size);
         }
-        let devices = open_existing(dir)?;
+        let devices = open_existing(dir, Access::Write)?;
         devices.block.set_len(size)?;
         devices.block.sync()?;
         Superblock { size, ..superblock }.write(dir)?;
@@ -240,12 +240,12 @@ impl Store {
         File::open(dir)?.sync_all()?;
         let superblock = Superblock::read(dir)?;
         if !raw::is_linked(dir)
-            && let Err(error) = convert(dir, &open_existing(dir)?, &superblock)
+            && let Err(error) = convert(dir, &open_existing(dir, Access::Write)?, &superblock)
         {
             // The store is as it was. What is wrong with it, if anything, is found when it is opened.
             tracing::warn!("{}: its metadata stays in the old format: {error}", dir.display());
         }
-        let devices = open_existing(dir)?;
+        let devices = open_existing(dir, Access::Write)?;
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         // Without it, older programs refuse shared blocks as damage instead of the format. So a full disk is no reason to
         // keep the store closed.
@@ -264,7 +264,7 @@ impl Store {
     pub fn open_read_only(dir: &Path, options: Options) -> Result<Self, OpenError> {
         let superblock = Superblock::read(dir)?;
         let lock = superblock::lock(dir)?;
-        let devices = scratch::over(&open_existing(dir)?);
+        let devices = scratch::over(&open_existing(dir, Access::Read)?);
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         store._lock = Some(lock);
         Ok(store)
@@ -366,15 +366,19 @@ impl Store {
     /// As [`Store::submit`].
     pub fn submit_held(&self, token: u64, txn: &Transaction) -> Result<(), SubmitError> {
         let packed = self.reader.shared.pack(txn);
-        let reclaim = || self.committer.reclaim(!self.threads.is_empty()).map_err(SubmitError::Failed);
-        if self.reader.shared.is_most_space_quarantined() {
-            reclaim()?;
+        let shared = &self.reader.shared;
+        let reclaim =
+            |gives_up| self.committer.reclaim(!self.threads.is_empty(), gives_up).map_err(SubmitError::Failed);
+        // That may take for ever, and the caller has reads to serve.
+        let is_stuck: &dyn Fn() -> bool = &|| shared.waits_for_space();
+        if shared.is_most_space_quarantined() && !is_stuck() {
+            reclaim(is_stuck)?;
         }
         match self.try_submit(token, txn, &packed) {
             Err(SubmitError::NoSpace { .. }) => {
                 // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
-                if self.reader.shared.read_state().pending_free > 0 {
-                    reclaim()?;
+                if shared.read_state().pending_free > 0 {
+                    reclaim(&|| false)?;
                 }
                 self.try_submit(token, txn, &packed)
             }

@@ -156,7 +156,10 @@ pub(crate) const DYING_POLL: Duration = Duration::from_millis(20);
 
 /// Locks the store for this process until the file is dropped.
 pub fn lock(dir: &Path) -> Result<File, SuperblockError> {
-    let file = File::options().create(true).truncate(false).write(true).open(dir.join("lock"))?;
+    let path = dir.join("lock");
+    // On a file system that is read-only, a store can still be checked and exported.
+    let file = File::options().create(true).truncate(false).write(true).open(&path);
+    let file = file.or_else(|e| File::open(&path).map_err(|_| e))?;
     let give_up = Instant::now() + DYING;
     loop {
         match file.try_lock() {

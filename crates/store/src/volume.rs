@@ -294,7 +294,8 @@ impl BlockDevice for WaitForSpace {
     fn room_to_grow(&self) -> Option<u64> {
         let below = self.volume.below.as_ref()?;
         let (free, _) = below.space().ok().filter(|(_, size)| *size > 0)?;
-        Some(free + below.reserve())
+        // The other half is for writes that were accepted.
+        Some(free + below.reserve() / 2)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -183,7 +183,7 @@ pub fn identify(path: &Path) -> Option<Identity> {
 /// # Errors
 /// It is in use, or cannot be written.
 pub fn wipe(path: &Path) -> Result<(), DeviceError> {
-    let device = FileDevice::open_disk(path)?;
+    let device = FileDevice::open_disk(path, crate::device::Access::Write)?;
     let len = device.len();
     let wipe = || -> io::Result<()> {
         // The place at the end is for the copy of a partition table.

@@ -2,13 +2,14 @@
 
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Instant;
 
+use crate::device::Access;
 use crate::raw::DeviceError;
 use crate::superblock::{DYING, DYING_POLL};
 
@@ -40,14 +41,14 @@ pub fn open_for_reading(path: &Path) -> Result<File, DeviceError> {
 
 /// Opens a device for this process alone. The kernel refuses that (O_EXCL) while it is mounted, or part of a RAID or a
 /// logical volume; the lock is for files, and keeps udev from probing the device.
-pub fn open_exclusively(path: &Path) -> Result<(File, Kind), DeviceError> {
+pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), DeviceError> {
     let failed = |e| match is_read_only(path) {
         true => DeviceError::ReadOnly(path.display().to_string()),
         false => DeviceError::new(path, e),
     };
     let give_up = Instant::now() + DYING;
     loop {
-        let opened = OpenOptions::new().read(true).write(true).custom_flags(libc::O_EXCL).open(path);
+        let opened = access.options().custom_flags(libc::O_EXCL).open(path);
         let locked = opened.and_then(|file| match file.try_lock() {
             Ok(()) => Ok(file),
             Err(TryLockError::WouldBlock) => Err(ErrorKind::ResourceBusy.into()),

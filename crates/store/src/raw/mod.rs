@@ -33,7 +33,7 @@ pub use segments::{Segments, claim};
 pub use space::SharedAllocator;
 
 use crate::alloc::Allocator;
-use crate::device::{BlockDevice, Devices, FileDevice, Layout};
+use crate::device::{Access, BlockDevice, Devices, FileDevice, Layout};
 use crate::kv;
 use crate::onode::BLOCK;
 use crate::raw::label::{Found, KvSpace, LOG_AT, Label};
@@ -107,9 +107,9 @@ impl DevicePaths {
 pub struct Disks(pub Vec<(Role, String, Arc<dyn BlockDevice>)>);
 
 impl Disks {
-    fn open<'a>(paths: impl IntoIterator<Item = (Role, &'a Path)>) -> Result<Self, DeviceError> {
+    fn open<'a>(paths: impl IntoIterator<Item = (Role, &'a Path)>, access: Access) -> Result<Self, DeviceError> {
         let open = |(role, path): (Role, &Path)| {
-            let device: Arc<dyn BlockDevice> = Arc::new(FileDevice::open_disk(path)?);
+            let device: Arc<dyn BlockDevice> = Arc::new(FileDevice::open_disk(path, access)?);
             Ok((role, path.display().to_string(), device))
         };
         Ok(Self(paths.into_iter().map(open).collect::<Result<_, _>>()?))
@@ -265,9 +265,9 @@ fn linked(dir: &Path) -> Vec<(Role, PathBuf)> {
     links.into_iter().filter(is_there).map(target).collect()
 }
 
-fn open_linked(dir: &Path) -> Result<Disks, OpenError> {
+fn open_linked(dir: &Path, access: Access) -> Result<Disks, OpenError> {
     let linked = linked(dir);
-    Ok(Disks::open(linked.iter().map(|(role, path)| (*role, path.as_path())))?)
+    Ok(Disks::open(linked.iter().map(|(role, path)| (*role, path.as_path())), access)?)
 }
 
 /// The superblock of the device that is linked in a folder, which may be in use.
@@ -283,7 +283,7 @@ pub fn read_superblock(dir: &Path) -> Result<Superblock, SuperblockError> {
 /// Returns what was done.
 pub fn restore_superblock(dir: &Path, dry_run: bool) -> Result<Option<String>, OpenError> {
     let mut names = Vec::new();
-    for (_, name, device) in open_linked(dir)?.0 {
+    for (_, name, device) in open_linked(dir, Access::Write)?.0 {
         if !matches!(contents::of(&*device)?, Contents::OverwrittenStore(_)) {
             continue;
         }
@@ -300,20 +300,20 @@ pub fn restore_superblock(dir: &Path, dry_run: bool) -> Result<Option<String>, O
 }
 
 /// Opens the devices of the store in a folder.
-pub fn open(dir: &Path) -> Result<Devices, OpenError> {
-    let disks = open_linked(dir)?;
+pub fn open(dir: &Path, access: Access) -> Result<Devices, OpenError> {
+    let disks = open_linked(dir, access)?;
     let (devices, _) = disks.devices()?;
     Ok(devices)
 }
 
 /// Lets the store in a folder use all of its devices.
 pub fn grow(dir: &Path) -> Result<u64, OpenError> {
-    open_linked(dir)?.grow()
+    open_linked(dir, Access::Write)?.grow()
 }
 
 /// Creates a store on these devices, and links to them in `dir`, which must be locked.
 pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String, String>) -> Result<(), OpenError> {
-    let disks = Disks::open(paths.all())?;
+    let disks = Disks::open(paths.all(), Access::Write)?;
     // The superblock of the main device is written last. If that device is only missing, the others hold data.
     let main = linked(dir).into_iter().find(|(role, _)| *role == Role::Block);
     let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));

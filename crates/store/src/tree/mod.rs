@@ -173,7 +173,8 @@ impl TreeBase {
         let durable = Arc::new(version);
         let visible = RwLock::new(Arc::new(View::of(durable.clone())));
         let (retired, free) = (Vec::new(), Vec::new());
-        let writer = Writer { device: device.clone(), unsynced: 0, cells, durable, manifest, retired, free };
+        let writer =
+            Writer { device: device.clone(), unsynced: 0, cells, durable, manifest, retired, free, tidying: None };
         let cache = BlockCache::new(cache_bytes);
         let mut base = Self { device, cache, visible, writer: Mutex::new(writer), is_damaged: false.into() };
         if manifest.is_none() {
@@ -298,13 +299,11 @@ impl KvBase for TreeBase {
         writer.apply(changes, mark).inspect_err(|e| self.note_damage(e))
     }
 
-    fn tidy(&self, is_nearly_full: bool) -> Result<bool, KvError> {
-        let mut writer = self.lock();
-        if !is_nearly_full && writer.durable.dropped.is_empty() || self.is_damaged.load(Ordering::Relaxed) {
+    fn tidy(&self, gain_min: Option<u64>) -> Result<bool, KvError> {
+        if self.is_damaged.load(Ordering::Relaxed) {
             return Ok(false);
         }
-        writer.reclaim(&self.cache).map_err(unwritable)?;
-        writer.tidy().inspect_err(|e| self.note_damage(e))
+        self.lock().tidy(&self.cache, gain_min).inspect_err(|e| self.note_damage(e))
     }
 
     fn set_cache_bytes(&self, bytes: usize) {
@@ -388,6 +387,8 @@ struct Writer {
     retired: Vec<Arc<Segment>>,
     /// Other space that it does not need.
     free: Vec<Blob>,
+    /// While it gives back space: what a merge must free to be worth it.
+    tidying: Option<u64>,
 }
 
 impl Writer {
@@ -490,20 +491,25 @@ impl Writer {
         let mut at = version.runs.len();
         while at > 0 {
             at -= 1;
-            if version.runs[at].phase == Phase::Growing {
+            if version.runs[at].phase == Phase::Growing && self.has_room_to_merge() {
                 let is_oldest = at + 1 == version.runs.len();
                 let bytes = added * if is_oldest { MERGED_PER_BYTE_OLDEST } else { MERGED_PER_BYTE };
-                at = self.merge_into(version, at, bytes.min(self.room_to_merge()))?;
+                at = self.merge_into(version, at, bytes)?;
             }
         }
         Ok(())
     }
 
     /// How much a merge may write. What it replaces is free only after the commit, and that must not fail: the replay of
-    /// the log would fail, too. Half is left for gaps, for the end of the last segment, and for what the commit writes.
+    /// the log would fail, too. Half is left for gaps, and for what the commit writes.
     fn room_to_merge(&self) -> usize {
         let Some(room) = self.device.room_to_grow() else { return usize::MAX };
         ((room + self.device.allocated().saturating_sub(self.cells.used())) / 2) as usize
+    }
+
+    /// With less, a merge would take what the next checkpoint needs.
+    fn has_room_to_merge(&self) -> bool {
+        self.room_to_merge() as u64 >= 4 * CELL
     }
 
     /// Moves rows to a growing run from those before it; returns where these begin.
@@ -516,14 +522,16 @@ impl Writer {
         let mut run = RunBuilder::compressing();
         // The last key that was merged, if there are more.
         let mut last = None;
+        let mut room = self.room_to_merge();
         while rows.next()? {
             // If nothing older has the key, nobody must be told that it was removed.
             if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
                 run.push(self, rows.key(), rows.value())?;
+                room = room.saturating_sub(rows.key().len() + rows.value().map_or(0, <[u8]>::len));
             }
             // If nothing but removed rows follows, a segment may never become full.
             let enough = if run.is_between_segments() { bytes } else { 2 * bytes + 4 * SEGMENT_BYTES };
-            if rows.passed >= enough {
+            if rows.passed >= enough || room == 0 {
                 last = Some(rows.key().into());
                 break;
             }

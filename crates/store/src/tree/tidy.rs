@@ -18,17 +18,35 @@ use crate::kv::{KvError, Table};
 const STEP_BYTES: usize = 2 * SEGMENT_BYTES;
 
 impl Writer {
-    /// Takes one step; `false` if there is nothing to do.
-    pub(super) fn tidy(&mut self) -> Result<bool, KvError> {
+    /// See [`crate::kv::KvBase::tidy`]. Once begun, it goes on until the space is free: a disk that is no longer nearly full
+    /// is still without most of it.
+    pub(super) fn tidy(&mut self, cache: &BlockCache, gain_min: Option<u64>) -> Result<bool, KvError> {
+        let dropped = (!self.durable.dropped.is_empty()).then_some(0);
+        let Some(gain_min) = gain_min.or(self.tidying).or(dropped) else { return Ok(false) };
+        self.reclaim(cache).map_err(unwritable)?;
+        let has_stepped = self.tidy_step(gain_min.max(STEP_BYTES as u64))?;
+        self.tidying = has_stepped.then_some(gain_min);
+        Ok(has_stepped)
+    }
+
+    fn tidy_step(&mut self, gain_min: u64) -> Result<bool, KvError> {
         let mut next = Version::clone(&self.durable);
         if !next.is_merging() {
             next.dropped = self.dropped_with_rows()?;
-            next.start_merge_for_space();
         }
-        if next.is_merging() {
+        let goes_on = self.tidying.is_some() && next.is_merging();
+        let has_gaps = self.is_worth_cutting_to(self.cells.used(), gain_min);
+        if (goes_on || next.is_worth_merging(gain_min)) && self.has_room_to_merge() {
+            if !next.is_merging() {
+                next.start_merge_of_all();
+            }
             self.merge(&mut next, STEP_BYTES)?;
-        } else if next.dropped == self.durable.dropped && !self.move_to_front(&mut next)? {
-            return self.cut().map(|()| false);
+        } else if next.dropped == self.durable.dropped && !(has_gaps && self.move_to_front(&mut next)?) {
+            let end = self.cells.end();
+            if self.is_worth_cutting_to(end, gain_min) {
+                self.set_len(end).map_err(unwritable)?;
+            }
+            return Ok(false);
         }
         self.commit(next).map(|()| true)
     }
@@ -45,16 +63,13 @@ impl Writer {
     }
 
     /// Whether it is worth cutting the device to this length.
-    fn is_worth_cutting_to(&self, end: u64) -> bool {
+    fn is_worth_cutting_to(&self, end: u64, gain_min: u64) -> bool {
         let len = self.device.len();
-        len > end + (len / 16).max(2 * SEGMENT_BYTES as u64)
+        len.saturating_sub(end) > (len / 16).max(gain_min)
     }
 
     /// Copies the last blobs into gaps, as long as they fit. Returns whether the commit of `version` frees any.
     fn move_to_front(&mut self, version: &mut Version) -> Result<bool, KvError> {
-        if !self.is_worth_cutting_to(self.cells.used()) {
-            return Ok(false);
-        }
         let manifest = self.manifest.map(|(blob, _)| blob);
         let mut blobs: Vec<Blob> = version.blobs().chain(manifest).collect();
         blobs.sort_unstable_by_key(|blob| blob.cell);
@@ -88,10 +103,5 @@ impl Writer {
             }
         }
         Ok(())
-    }
-
-    fn cut(&mut self) -> Result<(), KvError> {
-        let end = self.cells.end();
-        if self.is_worth_cutting_to(end) { self.set_len(end).map_err(unwritable) } else { Ok(()) }
     }
 }

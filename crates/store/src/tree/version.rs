@@ -17,7 +17,7 @@ use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use super::cache::BlockCache;
 use super::cells::Blob;
 use super::filter::hash;
-use super::segment::{Counts, Description, SEGMENT_BYTES, Segment};
+use super::segment::{Counts, Description, Segment};
 use super::usage::Usage;
 use crate::device::BlockDevice;
 use crate::key::parse_numbered;
@@ -117,13 +117,20 @@ impl Version {
         self.runs.iter().any(|run| run.phase != Phase::Complete)
     }
 
-    /// Begins to merge all runs, if that frees enough to be worth it on a full disk. None may be merging.
-    pub fn start_merge_for_space(&mut self) {
-        let bytes: u64 = self.runs.iter().map(Run::bytes).sum();
+    /// Bytes of all rows.
+    pub fn bytes(&self) -> u64 {
+        self.runs.iter().map(Run::bytes).sum()
+    }
+
+    /// Whether merging all runs is worth it on a full disk, where it should free at least so many bytes.
+    pub fn is_worth_merging(&self, gain_min: u64) -> bool {
         let removed: u64 = self.runs.iter().map(|run| self.removed_by(run)).sum();
-        if !self.dropped.is_empty() || removed >= (bytes / 16).max(SEGMENT_BYTES as u64) {
-            self.start_merge(0..self.runs.len());
-        }
+        !self.dropped.is_empty() || removed >= (self.bytes() / 16).max(gain_min)
+    }
+
+    /// None may be merging.
+    pub fn start_merge_of_all(&mut self) {
+        self.start_merge(0..self.runs.len());
     }
 
     /// Chooses runs to merge: neighbours of about the same size, so that sizes grow by a factor, and each row is written
