@@ -214,7 +214,10 @@ impl Decoder {
     pub fn with_length<T>(&mut self, body: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let n = self.u32()? as usize;
         let at = self.advance(n)?;
-        let mut inner = Self { buf: self.buf.clone(), pos: at, end: at + n };
-        body(&mut inner)
+        let end = self.end;
+        (self.pos, self.end) = (at, at + n);
+        let decoded = body(self);
+        (self.pos, self.end) = (at + n, end);
+        decoded
     }
 }

@@ -117,6 +117,9 @@ pub fn write(dirty: Dirty, parts: Parts<'_>, txn: &mut Transaction) {
     set.extend(missing.into_iter().map(|(soid, item)| (missing_key(soid), encode_pair(soid, item))));
     remove.extend(found.iter().map(missing_key));
 
+    if set.is_empty() && remove.is_empty() {
+        return;
+    }
     let (coll, oid) = pgmeta(parts.id);
     if !remove.is_empty() {
         txn.push(TxOp::OmapRm { coll, oid: oid.clone(), keys: remove });
