@@ -244,7 +244,7 @@ impl FileDevice {
     fn open_for(path: &Path, access: Access) -> io::Result<Self> {
         let file = access.options().open(path)?;
         let len = file.metadata()?.len();
-        Ok(Self::new(path, file, len, None))
+        Ok(Self::new(path, file, len, None, access))
     }
 
     /// Opens a device, or a file that serves as one, for this process alone.
@@ -254,17 +254,17 @@ impl FileDevice {
     pub(crate) fn open_disk(path: &Path, access: Access) -> Result<Self, DeviceError> {
         let (file, kind) = disk::open_exclusively(path, access)?;
         let len = disk::len(&file).map_err(|e| DeviceError::new(path, e))?;
-        Ok(Self::new(path, file, len / ALIGN as u64 * ALIGN as u64, Some(kind)))
+        Ok(Self::new(path, file, len / ALIGN as u64 * ALIGN as u64, Some(kind), access))
     }
 
     /// A device that is only looked at.
     pub(crate) fn read_only(path: &Path, file: File) -> io::Result<Self> {
         let len = disk::len(&file)?;
-        Ok(Self::new(path, file, len, Some(disk::Kind::File)))
+        Ok(Self::new(path, file, len, Some(disk::Kind::File), Access::Read))
     }
 
-    fn new(path: &Path, file: File, len: u64, disk: Option<disk::Kind>) -> Self {
-        let direct = OpenOptions::new().read(true).write(true).custom_flags(libc::O_DIRECT).open(path);
+    fn new(path: &Path, file: File, len: u64, disk: Option<disk::Kind>, access: Access) -> Self {
+        let direct = access.options().custom_flags(libc::O_DIRECT).open(path);
         let name = path.display().to_string();
         if let Err(e) = &direct {
             tracing::info!(

@@ -11,6 +11,7 @@ use crate::alloc::{Phys, Run};
 use crate::compress::decompress;
 use crate::crc::crc32c;
 use crate::onode::{BLOCK, CHUNK_BLOCKS, get_place, put_place};
+use crate::read::WRONG_CRC;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extent {
@@ -53,7 +54,7 @@ impl Extent {
         let at = |why: String| format!("compressed extent at block {}: {why}", self.place());
         let (found, wanted) = (crc32c(stored), self.crc);
         if found != wanted {
-            return Err(at(format!("crc32c is {found:08x}, should be {wanted:08x}")));
+            return Err(at(format!("{WRONG_CRC} {found:08x}, should be {wanted:08x}")));
         }
         let start = out.len();
         out.resize(start + usize::from(self.blocks) * BLOCK as usize, 0);

@@ -19,7 +19,7 @@ use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, parse_chunk_key};
 use crate::overlay::Layers;
 use crate::owners::{GROUP, Owners, parse_group_key, place};
 use crate::raw;
-use crate::read::{decode_row, verify};
+use crate::read::{WRONG_CRC, decode_row, verify};
 use crate::recover::{open_existing, recover};
 use crate::redb_base::without_panic;
 use crate::scratch;
@@ -104,12 +104,12 @@ pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> 
     found
 }
 
-/// Where an object is damaged, and why its first block there is.
+/// Where an object is damaged, and what is wrong with the first of these blocks.
 type Bad = (Range<u64>, String);
 
 /// Whether two blocks are damaged in the same way. Messages about checksums differ in their numbers.
 fn is_alike(a: &str, b: &str) -> bool {
-    a == b || [a, b].iter().all(|why| why.contains("crc32c is"))
+    a == b || [a, b].iter().all(|why| why.contains(WRONG_CRC))
 }
 
 /// The numbers of all objects' rows.

@@ -73,13 +73,16 @@ pub fn copy_piece(piece: &Piece, first: Phys, buf: &mut [u8]) {
     to[have..].fill(0);
 }
 
+/// In each message about data that does not match its checksum.
+pub const WRONG_CRC: &str = "crc32c is";
+
 /// Checks the data of blocks that are not compressed.
 pub fn verify(blocks: &[Block], data: &[u8]) -> Result<(), (usize, String)> {
     for (i, (block, bytes)) in blocks.iter().zip(data.chunks_exact(BLOCK as usize)).enumerate() {
         let Block::Plain { phys, crc } = block else { continue };
         let got = crc32c(bytes);
         if got != *crc {
-            return Err((i, format!("block {phys}: crc32c is {got:08x}, should be {crc:08x}")));
+            return Err((i, format!("block {phys}: {WRONG_CRC} {got:08x}, should be {crc:08x}")));
         }
     }
     Ok(())

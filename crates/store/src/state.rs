@@ -324,7 +324,9 @@ impl Shared {
     /// If the disk is nearly full: the least amount of space that is worth some work to free.
     pub fn shortage(&self) -> Option<u64> {
         let Statfs { available, total, .. } = self.statfs();
-        (available < total / 8).then_some(total / 256)
+        // Then only less metadata helps, however little that is of the disk.
+        let gain_min = if self.devices.layout.is_fragmented() { 0 } else { total / 256 };
+        (available < total / 8).then_some(gain_min)
     }
 
     /// Whether commits or checkpoints wait until somebody else frees space on the file system.

@@ -42,7 +42,7 @@ pub fn open_for_reading(path: &Path) -> Result<File, DeviceError> {
 /// Opens a device for this process alone. The kernel refuses that (O_EXCL) while it is mounted, or part of a RAID or a
 /// logical volume; the lock is for files, and keeps udev from probing the device.
 pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), DeviceError> {
-    let failed = |e| match is_read_only(path) {
+    let failed = |e| match access != Access::Read && is_read_only(path) {
         true => DeviceError::ReadOnly(path.display().to_string()),
         false => DeviceError::new(path, e),
     };
