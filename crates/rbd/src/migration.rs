@@ -271,7 +271,11 @@ impl Migration {
                     return Err(EBUSY);
                 }
                 if target.header()?.migration.is_some_and(|spec| spec.state == state::EXECUTED) {
-                    revert_discards(&target, &source)?;
+                    revert_discards(&target, &source, &|_, _| progress(0, 1))?;
+                    // That may have taken long.
+                    if target.is_used_by_others()? {
+                        return Err(EBUSY);
+                    }
                 }
                 // From now on, clients can only read the target.
                 self.set_state(state::ABORTING)?;
@@ -392,10 +396,10 @@ fn revert(target: &Writer, source: &Writer, progress: Progress<'_>) -> Result<()
 
 /// Zeroes in the source what clients have discarded in a target that has all its data. Only as long as its header says so, a
 /// missing object does not stand for the source's data.
-fn revert_discards(target: &Writer, source: &Writer) -> Result<()> {
+fn revert_discards(target: &Writer, source: &Writer, progress: Progress<'_>) -> Result<()> {
     let header = target.header()?;
     let size = header.size.min(source.writable_state()?.header.size);
-    each(0..header.layout.objects(size), &crate::quiet, |no| {
+    each(0..header.layout.objects(size), progress, |no| {
         if has_object(target, &*target.writable_state()?, no)? {
             return Ok(());
         }
@@ -698,6 +702,18 @@ pub(crate) mod tests {
         migration.abort(&quiet).expect("aborted");
         let image = Image::open(&migration.source.pool, NAME).expect("open");
         assert!(contents(&image) == [1, 0, 1].map(|byte| vec![byte; OBJECT as usize]).concat());
+    }
+
+    #[test]
+    fn a_client_that_opens_the_target_while_discards_are_looked_for_prevents_the_abort() {
+        let migration = prepared(&Arc::default());
+        migration.execute(&quiet).expect("executed");
+        let client = std::sync::OnceLock::new();
+        let opens = |_, _| {
+            client.get_or_init(|| migration.target.open().expect("open"));
+            Ok(())
+        };
+        assert_eq!(migration.abort(&opens), Err(EBUSY));
     }
 
     #[test]

@@ -72,6 +72,17 @@ pub fn global_id(pool: &Pool, id: &str) -> Result<String> {
     }
 }
 
+/// Whether the image is mirrored with snapshots, even if that is just being enabled or disabled.
+///
+/// # Errors
+/// If the cluster returns an error.
+pub fn has_snapshot_mode(pool: &Pool, id: &str) -> Result<bool> {
+    match mirrored(pool, id) {
+        Err(ENOENT) => Ok(false),
+        image => Ok(image?.mode == BY_SNAPSHOT),
+    }
+}
+
 /// ENOENT if the image is not mirrored.
 fn mirrored(pool: &Pool, id: &str) -> Result<MirrorImage> {
     pool.ask(MIRRORING, "rbd", "mirror_image_get", &to_bytes(&ByteStr::from(id), 0))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use denc::ByteStr;
 use rbd::{Cluster, Pool};
 use types::PoolId;
-use types::errno::{EINVAL, ENOENT};
+use types::errno::ENOENT;
 
 use crate::mirror;
 use crate::objects::{self, image_pools};
@@ -105,9 +105,8 @@ impl Level {
         let Some(image) = image else { return Ok(Some(level(format!("{pool_name}/{nspace}/")))) };
         let prefix = if nspace.is_empty() { pool_name.to_owned() } else { format!("{pool_name}/{nspace}") };
         let pool = pool.other(pool.id, ByteStr::from(nspace));
-        match rbd::mirror::global_id(&pool, image) {
-            Err(ENOENT | EINVAL) => return Ok(None),
-            mirrored => mirrored.map(drop)?,
+        if !rbd::mirror::has_snapshot_mode(&pool, image)? {
+            return Ok(None);
         }
         match rbd::directory::name_of(&pool, image) {
             Ok((name, false)) => Ok(Some(level(format!("{prefix}/{name}")))),

@@ -58,9 +58,8 @@ impl Start {
     pub fn parse(text: &str) -> Result<Self> {
         let bad = |why: &str| Failure::invalid(format!("Invalid start time {text}: {why}: {text}"));
         let unknown = || bad("Unknown string format");
-        let is_date = |date: &str| !date.contains(':');
-        let time = text.trim().split_once(['T', ' ']).filter(|(date, _)| is_date(date));
-        let time = time.map_or(text.trim(), |(_, time)| time);
+        let (before_minutes, _) = text.split_once(':').ok_or_else(unknown)?;
+        let time = text[before_minutes.rfind(['T', ' ']).map_or(0, |end_of_date| end_of_date + 1)..].trim();
         let (time, zone) = time.split_at(time.find(['+', '-', 'Z', 'U', 'G']).unwrap_or(time.len()));
         let (hour, minute) = hour_and_minute(time.trim()).ok_or_else(unknown)?;
         let zone = match zone {
@@ -191,7 +190,7 @@ mod tests {
         let shown = ["14:00", "14:00:30+02:00", "2020-01-01T10:30", "9:05-0330", "1:02Z"];
         let shown = shown.map(|text| Start::parse(text).map(|start| start.to_string()).unwrap_or_default());
         assert_eq!(shown, ["14:00:00", "14:00:00+02:00", "10:30:00", "09:05:00-03:30", "01:02:00+00:00"]);
-        let zones = ["14:00+02", "14:00:00 +02:00", "14:00 UTC", "2020-01-01 14:00 -0500", "14:00+2h"];
+        let zones = ["14:00+02", "14:00:00 +02:00", "14:00 UTC", "Jan 1 2020 14:00 -0500", "14:00+2h"];
         let zones = zones.map(|text| Start::parse(text).ok().and_then(|start| start.zone));
         assert_eq!(zones, [Some(120), Some(120), Some(0), Some(-300), None]);
         assert_eq!(Start::parse("noon").unwrap_err().text, "Invalid start time noon: Unknown string format: noon");

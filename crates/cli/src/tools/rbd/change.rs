@@ -60,9 +60,19 @@ fn default_features(text: &str) -> Result<u64> {
 
 fn data_pool(defaults: &Defaults<'_>, pool: &Pool) -> Result<Option<types::PoolId>> {
     let name = defaults.ctx.o.value("data-pool").or_else(|| defaults.get("rbd_default_data_pool"));
-    let Some(name) = name else { return Ok(None) };
-    let found = Pool::open(pool.cluster().clone(), name, "");
-    found.map(|pool| Some(pool.id)).map_err(|errno| failed(format!("error opening data pool '{name}'"), errno))
+    let open = |name: &str| {
+        let found = Pool::open(pool.cluster().clone(), name, "");
+        found.map(|pool| pool.id).map_err(|errno| failed(format!("error opening data pool '{name}'"), errno))
+    };
+    let id = name.map(open).transpose()?;
+    let (map, for_data) = (pool.map().map_err(|errno| failed("error reading the map", errno))?, id.unwrap_or(pool.id));
+    if map.pools.get(&for_data).is_some_and(|pool| pool.is_pool_snaps_mode()) {
+        let name = map.pool_name(for_data).unwrap_or_default();
+        return Err(invalid(format!(
+            "rbd: pool '{name}' has had snapshots of its own (mksnap), so images in it could have none: use another pool"
+        )));
+    }
+    Ok(id)
 }
 
 pub(super) fn create(ctx: &mut Ctx) -> Result<()> {
