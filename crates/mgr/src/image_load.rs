@@ -24,6 +24,8 @@ const OPS_OF_LATENCY: [(usize, usize); 2] = [(4, 0), (5, 1)];
 const IMAGES_MAX: u64 = 256;
 /// OSDs stop counting this long after the last command.
 const KEEP_COUNTING: Duration = Duration::from_secs(60);
+/// An image without I/O is forgotten after this time, since it may have been removed.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
 /// Rates are averages over at least this time.
 const WINDOW_MIN: Duration = Duration::from_secs(4);
 
@@ -46,6 +48,7 @@ pub struct ImageLoad {
 struct Image {
     recent: VecDeque<(Duration, Counts)>,
     sums: Counts,
+    reported_at: Duration,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -102,6 +105,7 @@ impl ImageLoads {
         if is_over {
             *self = Self::default();
         }
+        self.images.retain(|_, image| now.saturating_sub(image.reported_at) <= IDLE_MAX);
         is_over
     }
 
@@ -116,6 +120,7 @@ impl ImageLoads {
                 let image = self.images.entry(image).or_default();
                 add(&mut image.sums, &counts);
                 image.recent.push_back((now, counts));
+                image.reported_at = now;
             }
         }
     }
@@ -188,5 +193,18 @@ mod tests {
         loads.start(secs(1));
         assert!(!loads.tick(secs(61)) && loads.tick(secs(62)) && !loads.tick(secs(63)));
         assert!(loads.queries().is_empty());
+    }
+
+    #[test]
+    fn an_idle_image_is_forgotten_although_commands_keep_coming() {
+        let mut loads = ImageLoads::default();
+        loads.start(secs(0));
+        let reports = report(&loads, "", 10);
+        loads.report(secs(1), reports);
+        for (now, count) in [(IDLE_MAX, 1), (IDLE_MAX + secs(2), 0)] {
+            loads.start(now);
+            loads.tick(now);
+            assert_eq!(loads.loads(now, secs(1)).len(), count);
+        }
     }
 }

@@ -121,6 +121,9 @@ pub(crate) const ROWS: &[Row] = &[
 /// Whose key the thread that works on images uses.
 pub const IMAGES_ENTITY: &str = "client.admin";
 
+/// Long enough that a busy machine does not interrupt tasks.
+const WITHOUT_LEASE_MAX: Duration = Duration::from_secs(3);
+
 /// A request to the thread that works on images.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ImageRequest {
@@ -155,6 +158,10 @@ pub(crate) struct Images {
     pub served: bool,
     /// Whether that thread runs tasks and schedules.
     pub active: bool,
+    /// When the monitor last had a lease, which means that there was no other manager.
+    leased_at: Duration,
+    /// There may be another manager by now.
+    is_cut_off: bool,
     requests: VecDeque<ImageRequest>,
     waiting: BTreeMap<u64, Client>,
     last_id: u64,
@@ -169,7 +176,7 @@ impl Images {
         let loads = if counts { self.loads.loads(now, period) } else { Vec::new() };
         self.last_id += 1;
         self.waiting.insert(self.last_id, client);
-        self.set_active(true);
+        self.set_active(!self.is_cut_off);
         self.requests.push_back(ImageRequest::Command {
             id: self.last_id,
             cmd: cmd.to_vec(),
@@ -195,6 +202,7 @@ impl Images {
 
     /// About once a second, at the active manager only. Returns whether OSDs need a new configuration.
     pub fn tick(&mut self, now: Duration, map: &OsdMap) -> bool {
+        (self.leased_at, self.is_cut_off) = (now, false);
         // Without images, there are no tasks and schedules to run.
         if map.pools.values().any(|pool| pool.application_metadata.contains_key("rbd")) {
             self.set_active(true);
@@ -202,9 +210,19 @@ impl Images {
         self.loads.tick(now)
     }
 
+    /// Instead of [`Self::tick`], while the monitor has no lease. Tasks and schedules soon stop: another manager would
+    /// neither know the tasks that we add, nor could it cancel those that we run.
+    pub fn tick_without_lease(&mut self, now: Duration) {
+        if self.active && now.saturating_sub(self.leased_at) > WITHOUT_LEASE_MAX {
+            self.is_cut_off = true;
+            self.set_active(false);
+        }
+    }
+
     /// Another manager has taken over.
     pub fn stop(&mut self) {
         self.set_active(false);
+        self.is_cut_off = false;
         self.waiting.clear();
         self.loads = ImageLoads::default();
     }
@@ -311,6 +329,26 @@ mod tests {
         assert!(out.is_empty(), "a second reply is dropped");
         mgr.stop(&mut out);
         assert_eq!(mgr.take_image_request(), Some(ImageRequest::Active(false)));
+    }
+
+    #[test]
+    fn a_manager_that_may_have_been_replaced_runs_no_tasks() {
+        let mut out = Vec::new();
+        let mut mgr = manager(&mut out);
+        mgr.serve_images();
+        let changes = |mgr: &mut Mgr| -> Vec<ImageRequest> {
+            std::iter::from_fn(|| mgr.take_image_request()).filter(|r| matches!(r, ImageRequest::Active(_))).collect()
+        };
+        mgr.tick_images(at(10), &OsdMap::default(), &mut out);
+        send(&mut mgr, 10, "rbd task list", &mut out);
+        mgr.tick_images_without_lease(at(12));
+        assert_eq!(changes(&mut mgr), [ImageRequest::Active(true)]);
+        mgr.tick_images_without_lease(at(14));
+        send(&mut mgr, 14, "rbd task list", &mut out);
+        assert_eq!(changes(&mut mgr), [ImageRequest::Active(false)]);
+        mgr.tick_images(at(15), &OsdMap::default(), &mut out);
+        send(&mut mgr, 15, "rbd task list", &mut out);
+        assert_eq!(changes(&mut mgr), [ImageRequest::Active(true)]);
     }
 
     #[test]

@@ -578,6 +578,11 @@ impl Mgr {
         }
     }
 
+    /// Instead of [`Self::tick_images`], while the monitor cannot be sure that it leads.
+    pub fn tick_images_without_lease(&mut self, now: Now) {
+        self.images.tick_without_lease(now.mono);
+    }
+
     pub fn take_image_request(&mut self) -> Option<ImageRequest> {
         self.images.take_request()
     }

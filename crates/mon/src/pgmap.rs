@@ -63,6 +63,8 @@ impl Mon {
         self.digest_is_complete = self.has_statistics(cx.now);
         if self.is_readable() {
             self.mgr.tick_images(cx.now, &map, cx.out);
+        } else {
+            self.mgr.tick_images_without_lease(cx.now);
         }
     }
 

@@ -64,6 +64,6 @@ pub use create::{CreateOptions, create};
 pub use header::{Header, Snap, flag};
 pub use image::{Image, Writer};
 pub use layout::Layout;
-pub use remove::{Keep, purge_trash, remove, remove_from_trash, remove_or_keep};
+pub use remove::{Keep, purge_trash, remove, remove_from_trash, remove_if_same, remove_or_keep};
 pub use snapshot::Quiesce;
 pub use work::{Progress, each, quiet};

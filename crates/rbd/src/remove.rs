@@ -94,6 +94,26 @@ pub fn remove_or_keep(pool: &Pool, name: &str, keep: Keep, progress: Progress<'_
         }
         Err(errno) => return Err(errno),
     };
+    remove_listed(pool, name, id, keep, progress)
+}
+
+/// Like [`remove_or_keep`], for a removal that was requested earlier: the name may belong to another image by now.
+///
+/// # Errors
+/// Those of [`remove_or_keep`]; ENOENT if the image with this ID no longer has the name.
+pub fn remove_if_same(pool: &Pool, name: &str, id: &str, keep: Keep, progress: Progress<'_>) -> Result<()> {
+    let pool = &pool.to_free_space();
+    match pool.ask::<ByteStr>(directory::DIRECTORY, "rbd", "dir_get_id", &to_bytes(name, 0)) {
+        Ok(listed) if listed == *id => return remove_listed(pool, name, id.to_owned(), keep, progress),
+        Ok(_) | Err(ENOENT) => {}
+        Err(errno) => return Err(errno),
+    }
+    let spec: TrashSpec = pool.ask(TRASH, "rbd", "trash_get", &to_bytes(id, 0))?;
+    if spec.source == source::REMOVING { finish(pool, id, progress) } else { Err(ENOENT) }
+}
+
+/// Removes an image that is in the pool's directory.
+fn remove_listed(pool: &Pool, name: &str, id: String, keep: Keep, progress: Progress<'_>) -> Result<()> {
     let (why, time) = match Writer::open_despite(features::JOURNALING, pool, name, &id) {
         Ok(image) => keep.check(&image)?,
         // An earlier removal has already removed the header.

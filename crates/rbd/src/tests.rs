@@ -17,7 +17,7 @@ use crate::object_map::{map_object, state};
 use crate::testing::{Fake, OTHER_POOL};
 use crate::{
     CloneOptions, CreateOptions, Header, Image, Keep, Pool, Quiesce, Writer, clone, create, directory, lock, mirror,
-    purge_trash, quiet, remove, remove_or_keep,
+    purge_trash, quiet, remove, remove_if_same, remove_or_keep,
 };
 
 pub(crate) const OBJECT: u64 = 4096;
@@ -133,6 +133,27 @@ fn a_removed_image_is_kept_in_the_trash_if_the_options_say_so() {
     assert_eq!(directory::trash(&pool).expect("the trash").len(), 2);
     assert_eq!(remove(&pool, "child", &quiet), Ok(()));
     assert_eq!(directory::trash(&pool).expect("the trash").len(), 1);
+}
+
+#[test]
+fn a_removal_that_was_requested_earlier_spares_a_new_image_of_the_same_name() {
+    let pool = Arc::new(Fake::default()).pool(10);
+    let new_image = || {
+        create(&pool, "disk", 4 * OBJECT, &small()).expect("created");
+        directory::id_of(&pool, "disk").expect("its ID")
+    };
+    let remove_old = |id: &str| remove_if_same(&pool, "disk", id, Keep::default(), &quiet);
+    let interrupted = new_image();
+    Writer::open(&pool, "disk").and_then(|image| image.write(0, &Bytes::from_static(b"data"))).expect("written");
+    assert!(remove(&pool, "disk", &|_, _| Err(types::errno::ECANCELED)).is_err());
+    let kept = new_image();
+    assert_eq!(remove_or_keep(&pool, "disk", Keep { all: Some(Duration::ZERO), parents: false }, &quiet), Ok(()));
+    let new = new_image();
+
+    assert_eq!([&interrupted, &interrupted, &kept].map(|id| remove_old(id)), [Ok(()), Err(ENOENT), Err(ENOENT)]);
+    assert_eq!(directory::trash(&pool).expect("the trash").len(), 1);
+    assert_eq!(directory::id_of(&pool, "disk").as_ref(), Ok(&new));
+    assert_eq!((remove_old(&new), directory::id_of(&pool, "disk")), (Ok(()), Err(ENOENT)));
 }
 
 #[test]

@@ -12,6 +12,7 @@
 #![allow(clippy::disallowed_methods, reason = "the module has a clock and threads")]
 
 mod clock;
+mod commands;
 mod failure;
 mod level;
 mod load;
@@ -27,23 +28,24 @@ mod task;
 mod worker;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use auth::CryptoKey;
 use mgr::{ImageRequest, Reply};
 use rbd::Cluster;
 
 use crate::clock::Clock;
+use crate::commands::{Command, Commands};
 use crate::worker::Worker;
 
 /// Delay after an error.
 const RETRY: Duration = Duration::from_secs(2);
 /// How long OSDs may not answer before another client asks them.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How long a command waits until tasks and schedules have been read. This can take longer while a pool is down.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// How often commands that wait for a worker are looked at.
+const POLL: Duration = Duration::from_millis(10);
 
 type Connect = Box<dyn Fn(Option<&CryptoKey>) -> Option<Arc<dyn Cluster>> + Send + Sync>;
 
@@ -157,17 +159,24 @@ enum State {
 }
 
 impl State {
-    /// Starts the worker if it is loaded before the timeout.
-    fn wait(self, timeout: Duration) -> Self {
+    /// Starts the worker if it has been loaded.
+    fn advance(self) -> Self {
         let Self::Loading(worker) = self else { return self };
-        match worker.recv_timeout(timeout) {
+        match worker.try_recv() {
             Ok(Some(worker)) => {
                 let worker = Arc::new(worker);
                 worker.start();
                 Self::Active(worker)
             }
-            Ok(None) | Err(RecvTimeoutError::Disconnected) => Self::Inactive,
-            Err(RecvTimeoutError::Timeout) => Self::Loading(worker),
+            Ok(None) | Err(TryRecvError::Disconnected) => Self::Inactive,
+            Err(TryRecvError::Empty) => Self::Loading(worker),
+        }
+    }
+
+    fn worker(&self) -> Option<&Arc<Worker>> {
+        match self {
+            Self::Active(worker) => Some(worker),
+            _ => None,
         }
     }
 
@@ -186,7 +195,7 @@ pub fn serve(
     utc_offset: impl Fn() -> i32,
     answer: impl Fn(u64, Reply) + Send + Sync + 'static,
 ) {
-    let answer = Arc::new(answer);
+    let mut commands = Commands::new(Arc::new(answer));
     let loader =
         Arc::new(Loader { connect: Box::new(connect), access: Mutex::default(), is_comparing: AtomicBool::new(false) });
     let mut is_active = false;
@@ -207,12 +216,18 @@ pub fn serve(
         if matches!(&state, State::Active(worker) if worker.clock != clock) {
             std::mem::replace(&mut state, State::Inactive).stop();
         }
-        state = match state {
+        state = match state.advance() {
             State::Inactive if is_active => loader.start(clock),
             state => state,
         };
+        match &state {
+            State::Inactive => commands.refuse_waiting(),
+            State::Loading(_) => commands.refuse_overdue(Instant::now()),
+            State::Active(worker) => commands.run_waiting(worker),
+        }
         let request = match &state {
             State::Inactive => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
+            State::Loading(_) if commands.is_any_waiting() => requests.recv_timeout(POLL),
             _ => requests.recv_timeout(RETRY),
         };
         match request {
@@ -227,27 +242,10 @@ pub fn serve(
                 std::mem::replace(&mut state, State::Inactive).stop();
             }
             Ok(ImageRequest::Command { id, cmd, loads, recoveries, places }) => {
-                let cmd = worker::parse(&cmd);
-                let is_progress = worker::is_progress(&cmd);
-                state = state.wait(if is_progress { Duration::ZERO } else { TIMEOUT });
-                let result = match &state {
-                    State::Active(worker) if is_progress => Ok(worker.progress(&cmd, recoveries)),
-                    State::Active(worker) => {
-                        let (worker, reply_to) = (worker.clone(), answer.clone());
-                        let run =
-                            move || reply_to(id, worker.command(&cmd, loads, &places).unwrap_or_else(Reply::from));
-                        // Other requests must not wait for a command that waits for a PG.
-                        match std::thread::Builder::new().name("image-command".to_owned()).spawn(run) {
-                            Ok(_) => continue,
-                            Err(_) => Err(worker::not_ready()),
-                        }
-                    }
-                    _ if is_progress => Ok(mgr::progress_text(&recoveries)),
-                    _ => Err(worker::not_ready()),
-                };
-                answer(id, result.unwrap_or_else(Reply::from));
+                state = state.advance();
+                commands.add(Command { id, cmd: worker::parse(&cmd), loads, places }, recoveries, state.worker());
             }
-            Err(RecvTimeoutError::Timeout) => state = state.wait(Duration::ZERO),
+            Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return state.stop(),
         }
     }
@@ -259,7 +257,6 @@ mod tests {
     use std::sync::atomic::AtomicI32;
     use std::sync::mpsc::Sender;
     use std::thread::JoinHandle;
-    use std::time::Instant;
 
     use auth::KeyType;
     use auth::caps::{Access, MgrCaps};
@@ -267,7 +264,7 @@ mod tests {
     use osdmap::OsdMap;
     use rados::{Event, ObjectOp, OpReply, Request};
     use types::PgPool;
-    use types::errno::{EBLOCKLISTED, ENOENT, EOPNOTSUPP};
+    use types::errno::{EAGAIN, EBLOCKLISTED, ENOENT, EOPNOTSUPP};
 
     use super::*;
 
@@ -369,7 +366,7 @@ mod tests {
         for (sequence, pool, nspace) in [(1, "mine", ""), (2, "other", ""), (3, "mine", "ns")] {
             let (pool, nspace, id) = (pool.to_owned(), nspace.to_owned(), Some("7".to_owned()));
             let refs = task::Refs { action: task::Action::TrashRemove, pool, nspace, image: None, id };
-            worker.add_task(task::Task::new(sequence, format!("task-{sequence}"), String::new(), refs));
+            worker.add_task(task::Task::new(sequence, format!("task-{sequence}"), String::new(), refs, 1));
         }
         let run = |prefix: &str, id: &str, caps: &str| {
             let cmd = serde_json::json!({"prefix": format!("rbd task {prefix}"), "task_id": id});
@@ -488,6 +485,41 @@ mod tests {
         assert_eq!(serving.result(), (2, 0));
         is_up.wait();
         assert_eq!(serving.result(), (1, -ENOENT));
+    }
+
+    #[test]
+    fn commands_that_wait_for_a_worker_delay_no_others_and_fail_when_another_manager_takes_over() {
+        let serving = Serving::start(|| Empty { then: Then::Wait, has_read_tasks: true.into(), ..Empty::default() });
+        (1..=3).for_each(|id| serving.send_command(id, LIST));
+        serving.send_command(4, r#"{"prefix":"progress"}"#);
+        assert_eq!(serving.result(), (4, 0));
+        serving.send(ImageRequest::Active(false));
+        assert_eq!([(); 3].map(|()| serving.result()), [1, 2, 3].map(|id| (id, -EAGAIN)));
+        // Closes the client, for which a thread waits.
+        serving.send(ImageRequest::Key(None));
+    }
+
+    #[test]
+    fn only_a_limited_number_of_commands_wait_for_a_pg() {
+        let serving = Serving::start(|| Empty { then: Then::Wait, ..Empty::default() });
+        assert_eq!(serving.run(LIST), 0);
+        let last = commands::PENDING_MAX as u64;
+        (0..=last).for_each(|id| serving.send_command(id, r#"{"prefix":"rbd task add remove","image_spec":"a"}"#));
+        assert_eq!(serving.result().1, -EAGAIN);
+        serving.send(ImageRequest::Key(None));
+    }
+
+    #[test]
+    fn a_task_that_cannot_be_cancelled_stays_in_the_list() {
+        let cluster = Arc::new(Empty { then: Then::Refuse, ..Empty::default() });
+        let worker = Worker::load(cluster, Clock { utc_offset: 0 }).expect("a worker");
+        let task = task::Task::parse(task::tests::STORED, 1).expect("a task");
+        let cancel = serde_json::json!({"prefix": "rbd task cancel", "task_id": task.id});
+        worker.add_task(task);
+        for _ in 0..2 {
+            let result = worker.command(&cancel, Vec::new(), &places("allow *"));
+            assert_eq!(result.map(drop).map_err(|why| why.errno), Err(EBLOCKLISTED));
+        }
     }
 
     #[test]

@@ -78,7 +78,10 @@ pub fn answer(
     loads.sort_by(|a, b| b.rates[by].total_cmp(&a.rates[by]));
     let mut pools: Vec<String> = Vec::new();
     let mut images = Vec::new();
-    for load in loads.into_iter().take(IMAGES_MAX) {
+    for load in loads {
+        if images.len() == IMAGES_MAX {
+            break;
+        }
         let (id, nspace, image) = (load.image.0, load.image.1.to_string(), load.image.2.to_string());
         let data: Value = match what {
             "stats" if load.rates != [0.0; 6] => json!(load.rates),

@@ -121,7 +121,7 @@ mod tests {
         let at = |sec| UTime { sec, nsec: 0 };
         let mut tasks = Tasks::default();
         assert_eq!(answer(&mut tasks, at(9), "progress", Vec::new()).rs, "Nothing in progress");
-        let mut task = Task::parse(STORED).expect("a task");
+        let mut task = Task::parse(STORED, 1).expect("a task");
         task.started_at = Some(at(100));
         task.progress = Some(0.25);
         tasks.load(task);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use mgr::Places;
 use serde_json::{Map, Value, json};
-use types::UTime;
 use types::errno::{EINVAL, ENOENT, EOPNOTSUPP};
+use types::{PoolId, UTime};
 
 use crate::clock::Clock;
 use crate::progress::History;
@@ -127,6 +127,8 @@ pub struct Task {
     pub id: String,
     pub message: String,
     pub refs: Refs,
+    /// The pool in which the task is stored. It may have got another name than the one in `refs`.
+    pub pool: PoolId,
     retry_message: Option<String>,
     attempts: u32,
     retry_at: Option<UTime>,
@@ -138,12 +140,13 @@ pub struct Task {
 }
 
 impl Task {
-    pub fn new(sequence: u64, id: String, message: String, refs: Refs) -> Self {
+    pub fn new(sequence: u64, id: String, message: String, refs: Refs, pool: PoolId) -> Self {
         Self {
             sequence,
             id,
             message,
             refs,
+            pool,
             retry_message: None,
             attempts: 0,
             retry_at: None,
@@ -159,7 +162,7 @@ impl Task {
     }
 
     /// `None` if the text is invalid, or the task is of a kind that Spirula does not support.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str, pool: PoolId) -> Option<Self> {
         let value: Value = serde_json::from_str(text).ok()?;
         let text = |value: &Value, key: &str| value[key].as_str().map(str::to_owned);
         let refs = &value["refs"];
@@ -170,7 +173,7 @@ impl Task {
             image: text(refs, "image_name"),
             id: text(refs, "image_id"),
         };
-        Some(Self::new(value["sequence"].as_u64()?, text(&value, "id")?, text(&value, "message")?, refs))
+        Some(Self::new(value["sequence"].as_u64()?, text(&value, "id")?, text(&value, "message")?, refs, pool))
     }
 
     pub fn to_json(&self, clock: Clock) -> Value {
@@ -197,7 +200,7 @@ impl Task {
     }
 
     pub fn is_due(&self, now: UTime) -> bool {
-        self.retry_at.is_none_or(|at| at <= now)
+        !self.canceled && self.retry_at.is_none_or(|at| at <= now)
     }
 
     /// Records the end of an attempt, with the error if there was one.
@@ -272,7 +275,7 @@ pub mod tests {
 
     #[test]
     fn a_task_is_formatted_like_in_ceph() {
-        let mut task = Task::parse(STORED).expect("a task");
+        let mut task = Task::parse(STORED, 1).expect("a task");
         assert_eq!(task.key(), "0000000000000002");
         assert_eq!(python::line(&task.to_json(UTC)), STORED);
         let now = UTime { sec: 1_797_841_436, nsec: 886_867_000 };
@@ -293,7 +296,7 @@ pub mod tests {
     #[test]
     fn a_repeated_request_finds_its_task() {
         let mut tasks = Tasks::default();
-        let task = Task::parse(STORED).expect("a task");
+        let task = Task::parse(STORED, 1).expect("a task");
         let refs = task.refs.clone();
         tasks.load(task);
         assert_eq!(tasks.next_sequence(), 3);
@@ -308,7 +311,7 @@ pub mod tests {
     #[test]
     fn invalid_tasks_are_ignored() {
         for text in ["", "{}", r#"{"sequence": 1}"#, &STORED.replace("\"remove\"", "\"nonsense\"")] {
-            assert_eq!(Task::parse(text), None, "{text}");
+            assert_eq!(Task::parse(text, 1), None, "{text}");
         }
     }
 }

@@ -12,8 +12,8 @@ use rbd::stranded::{Remedy, Search};
 use rbd::{Cluster, Errno, Image, Keep, Pool, Writer};
 use serde_json::{Value, json};
 use sorted::SortedMap;
-use types::UTime;
 use types::errno::{EAGAIN, EBLOCKLISTED, EBUSY, ECANCELED, EINVAL, ENOENT, EOPNOTSUPP};
+use types::{PoolId, UTime};
 
 use crate::clock::{self, Clock};
 use crate::failure::{Failure, Result};
@@ -223,16 +223,18 @@ impl Worker {
     }
 
     fn cancel(&self, id: &str, places: &Places) -> Result<String> {
-        let mut tasks = locked(&self.tasks);
-        let task = tasks.by_id(id).filter(|task| task.refs.is_in(places));
-        let task = task.ok_or_else(|| Failure::missing(format!("No such task {id}")))?;
-        task.canceled = true;
-        let (task, is_running) = (task.clone(), task.progress.is_some());
-        if !is_running {
-            tasks.finish(clock::now(), task.sequence, None);
-        }
-        drop(tasks);
+        let task = {
+            let mut tasks = locked(&self.tasks);
+            let task = tasks.by_id(id).filter(|task| task.refs.is_in(places));
+            let task = task.ok_or_else(|| Failure::missing(format!("No such task {id}")))?;
+            task.canceled = true;
+            task.clone()
+        };
+        // If this fails, the task stays in the list: the next manager would run it.
         self.remove_stored(&task).map_err(|errno| Failure::rados(errno, "cannot remove the task"))?;
+        if task.progress.is_none() {
+            locked(&self.tasks).finish(clock::now(), task.sequence, None);
+        }
         Ok(String::new())
     }
 
@@ -354,7 +356,7 @@ impl Worker {
             return Ok(task);
         }
         let sequence = locked(&self.tasks).next_sequence();
-        let task = Task::new(sequence, self.uuid(), message, refs);
+        let task = Task::new(sequence, self.uuid(), message, refs, pool.id);
         let text = python::line(&task.to_json(self.clock));
         objects::set_key(pool, TASKS, &task.key(), &text)
             .map_err(|errno| Failure::rados(errno, "error storing the task"))?;
@@ -371,7 +373,7 @@ impl Worker {
     }
 
     fn remove_stored(&self, task: &Task) -> std::result::Result<(), Errno> {
-        match Pool::open(self.cluster.clone(), &task.refs.pool, &task.refs.nspace) {
+        match self.pool(task.pool, &task.refs.nspace) {
             Ok(pool) => objects::remove_keys(&pool, TASKS, [&task.key()[..]]),
             Err(ENOENT) => Ok(()),
             Err(errno) => Err(errno),
@@ -392,7 +394,7 @@ impl Worker {
     fn execute(&self, sequence: u64) {
         let task = {
             let mut tasks = locked(&self.tasks);
-            let Some(task) = tasks.open.get_mut(&sequence) else { return };
+            let Some(task) = tasks.open.get_mut(&sequence).filter(|task| !task.canceled) else { return };
             task.progress = Some(0.0);
             task.started_at.get_or_insert_with(clock::now);
             task.clone()
@@ -439,23 +441,36 @@ impl Worker {
     }
 
     fn run_task(&self, task: &Task, progress: rbd::Progress<'_>) -> std::result::Result<(), Errno> {
-        let pool = Pool::open(self.cluster.clone(), &task.refs.pool, &task.refs.nspace)?;
+        let pool = self.pool(task.pool, &task.refs.nspace)?;
         let name = |name: &Option<String>| name.clone().ok_or(EINVAL);
+        // Unlike Ceph, we leave an image alone that has got the name since the task was added.
+        let is_other = |id: &str| task.refs.id.as_ref().is_some_and(|ours| ours != id);
         match task.refs.action {
-            Action::Flatten => Writer::open(&pool, &name(&task.refs.image)?)?.flatten(progress),
+            Action::Flatten => {
+                let image = Writer::open(&pool, &name(&task.refs.image)?)?;
+                if is_other(&image.id) { Err(ENOENT) } else { image.flatten(progress) }
+            }
             Action::Remove => {
                 let options = match self.cluster.call(rados::Request::Config) {
                     rados::Reply::Config(options) => options,
                     _ => SortedMap::new(),
                 };
                 let keep = Keep::configured(&pool, |name| options.get(name).map(String::as_str))?;
-                rbd::remove_or_keep(&pool, &name(&task.refs.image)?, keep, progress)
+                let image = name(&task.refs.image)?;
+                match &task.refs.id {
+                    Some(id) => rbd::remove_if_same(&pool, &image, id, keep, progress),
+                    None => rbd::remove_or_keep(&pool, &image, keep, progress),
+                }
             }
             Action::TrashRemove => rbd::remove_from_trash(&pool, &name(&task.refs.id)?, clock::now(), progress),
             Action::MigrationExecute => {
                 let migration = Migration::find(&pool, &name(&task.refs.image)?)?;
-                // The previous manager may have finished this task.
-                if migration.state == state::EXECUTED { Ok(()) } else { migration.execute(progress) }
+                match migration.state {
+                    _ if is_other(&migration.target.id) => Err(EINVAL),
+                    // The previous manager has finished this task.
+                    state::EXECUTED => Ok(()),
+                    _ => migration.execute(progress),
+                }
             }
             Action::MigrationCommit => self.begun_migration(&pool, task)?.commit(progress),
             Action::MigrationAbort => self.begun_migration(&pool, task)?.abort(progress),
@@ -569,9 +584,9 @@ impl Worker {
         });
     }
 
-    fn pool_of(&self, (id, nspace, _): &Target) -> std::result::Result<Pool, Errno> {
+    fn pool(&self, id: PoolId, nspace: &str) -> std::result::Result<Pool, Errno> {
         let map = objects::map(&self.cluster)?;
-        let name = map.pool_names.get(id).ok_or(ENOENT)?.to_string();
+        let name = map.pool_names.get(&id).ok_or(ENOENT)?.to_string();
         Pool::open(self.cluster.clone(), &name, nspace)
     }
 
@@ -581,7 +596,7 @@ impl Worker {
 
     /// Removes the images from the trash whose deferment has ended.
     fn purge(&self, target: &Target) -> std::result::Result<(), Errno> {
-        let pool = self.pool_of(target)?;
+        let pool = self.pool(target.0, &target.1)?;
         rbd::purge_trash(&pool, clock::now(), &|_, _| self.check_stopped(), |name, errno| {
             let why = types::errno::message(errno);
             tracing::warn!("image '{name}' stays in the trash of pool {}, namespace '{}': {why}", target.0, target.1);
@@ -589,7 +604,7 @@ impl Worker {
     }
 
     fn mirror(&self, target: &Target) -> std::result::Result<(), Errno> {
-        let image = Writer::open_id(&self.pool_of(target)?, &target.2)?;
+        let image = Writer::open_id(&self.pool(target.0, &target.1)?, &target.2)?;
         image.mirror_snapshot(&self.uuid()).map(drop)
     }
 }
@@ -624,7 +639,7 @@ fn stored_tasks(cluster: &Arc<dyn Cluster>) -> std::result::Result<Tasks, Errno>
     for (name, pool) in image_pools_with_namespaces(cluster)? {
         let stored: SortedMap<String, String> = objects::omap(&pool, TASKS)?;
         for (key, text) in stored {
-            match Task::parse(&text) {
+            match Task::parse(&text, pool.id) {
                 Some(task) => tasks.load(task),
                 None => tracing::warn!("pool {name}: ignoring an unsupported task in {TASKS}, key {key}: {text}"),
             }
