@@ -11,6 +11,7 @@ import socket
 import struct
 import subprocess
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -388,9 +389,12 @@ class Nbd:
             data += more
         return data
 
+    def send(self, kind: int, offset: int = 0, length: int = 0, data: bytes = b'', flags: int = 0) -> None:
+        self.s.sendall(struct.pack('>IHHQQI', 0x25609513, flags, kind, 77, offset, length or len(data)) + data)
+
     def ask(self, kind: int, offset: int = 0, length: int = 0, data: bytes = b'', flags: int = 0) -> tuple[int, bytes]:
         """Returns the error, and the data that was read."""
-        self.s.sendall(struct.pack('>IHHQQI', 0x25609513, flags, kind, 77, offset, length or len(data)) + data)
+        self.send(kind, offset, length, data, flags)
         magic, error, cookie = struct.unpack('>IIQ', self.take(16))
         assert (magic, cookie) == (0x67446698, 77)
         return error, self.take(length) if kind == self.READ and not error else b''
@@ -423,6 +427,28 @@ def an_image_over_nbd_does_what_the_protocol_says(t: Context) -> None:
     images.is_whole('disk')
     images.debian('snap', 'purge', 'disk')
     images.debian('rm', 'disk')
+
+
+@test
+def a_lost_nbd_connection_does_not_overwrite_what_the_next_one_writes(t: Context) -> None:
+    images = Images(t)
+    images.ours('create', '--size', '16M', 'disk')
+    with served(images, 'disk') as path:
+        lost = Nbd(path)
+        # Replies that nobody reads occupy all threads of the connection, so its write waits.
+        for _ in range(16):
+            lost.send(Nbd.READ, 0, 4 * MIB)
+        lost.send(Nbd.WRITE, 0, data=b'old')
+        lost.s.shutdown(socket.SHUT_WR)
+        again = Nbd(path)
+        closer = threading.Timer(1, lost.s.close)
+        closer.start()
+        assert again.ask(Nbd.WRITE, 0, data=b'new') == (0, b'')
+        closer.join()
+        # Nor does a client that reads no replies keep the server from stopping.
+        again.send(Nbd.READ, 0, 4 * MIB)
+        again.take(16)
+    assert images.debian('export', 'disk', '-').out[:3] == b'new'
 
 
 @test

@@ -42,6 +42,7 @@ pub mod osd_folder;
 pub mod ports;
 pub mod process;
 pub mod repairs;
+mod socket;
 pub mod suggest;
 pub mod tools;
 pub mod top;

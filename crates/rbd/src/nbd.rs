@@ -356,6 +356,8 @@ impl Reply {
     pub fn to(request: &Request, negotiated: Negotiated) -> Self {
         let structured_at = match request.command {
             Command::Read { offset, .. } | Command::Extents { offset, .. } => Some(offset),
+            // It may have been a read, whose reply must be structured. Any other may be.
+            Command::Refused(_) => Some(0),
             _ => None,
         };
         let structured_at = structured_at.filter(|_| negotiated.has_structured_replies);
@@ -553,5 +555,7 @@ mod tests {
         let reply = Reply::to(&read, structured);
         assert_eq!(reply.done(3)[16..], *b"\0\0\0\x0b\0\0\0\0\0\0\x02\0");
         assert_eq!(reply.failed(errno::EIO)[4..], *b"\0\x01\x80\x01\0\0\0\0\0\0\0\x07\0\0\0\x06\0\0\0\x05\0\0");
+        let refused = Request { cookie: 7, command: Command::Refused(errno::EIO) };
+        assert_eq!(Reply::to(&refused, structured).failed(errno::EIO), reply.failed(errno::EIO));
     }
 }

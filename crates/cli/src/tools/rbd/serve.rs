@@ -2,18 +2,19 @@
 //!
 //! Each connection has one thread that reads requests and several that execute them, so that a slow request does not
 //! delay the others. Every request that was read is executed, even if its connection is lost; the server stops only
-//! when all are done.
+//! when all are done. A client that connects again waits for them: they would overwrite its newer writes.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, Once, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ::rbd::nbd::{self, Command, Export, Negotiated, Reply, Request};
 use ::rbd::{Errno, Image, Writer};
@@ -23,7 +24,7 @@ use types::errno::{EBLOCKLISTED, EINVAL};
 use super::options::invalid;
 use super::spec::{Snap, Which};
 use super::{Ctx, Failure, Result, failed};
-use crate::interrupt;
+use crate::{interrupt, socket};
 
 /// The maximum number of concurrent requests of a connection.
 const CONCURRENT_MAX: usize = 16;
@@ -31,6 +32,8 @@ const CONCURRENT_MAX: usize = 16;
 const ZEROS: usize = 1 << 20;
 /// How often the listener checks whether it should stop.
 const POLL: Duration = Duration::from_millis(100);
+/// How long a server that stops waits for clients to read their replies.
+const GRACE: Duration = Duration::from_secs(5);
 
 /// Why nothing succeeds any more. To be said once.
 const TAKEN_OVER: &str = "the cluster no longer serves this client, because it was cut off and another one may have taken over \
@@ -38,7 +41,7 @@ const TAKEN_OVER: &str = "the cluster no longer serves this client, because it w
 static BLOCKLISTED: Once = Once::new();
 
 /// A connection of either kind.
-trait Connection: Read + Write + Send {
+trait Connection: Read + Write + Send + AsFd {
     fn try_clone(&self) -> std::io::Result<Box<dyn Connection>>;
     fn shutdown(&self, how: Shutdown);
 }
@@ -169,6 +172,8 @@ pub(super) fn run(ctx: &mut Ctx) -> Result<()> {
     interrupt::catch();
     outln!("serving {} at {}", spec.snap.map_or(spec.image.clone(), |s| format!("{}@{s}", spec.image)), listener.uri());
     serve(&listener, &image, &export).map_err(|e| Failure(format!("rbd: cannot accept a connection: {e}"), 1))?;
+    // The process ends at once if nobody reads its output any more.
+    drop((image, opened, listener));
     outln!("stopped; all requests are complete");
     Ok(())
 }
@@ -187,10 +192,17 @@ fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::R
                 Ok(Some(stream)) => {
                     let n = next.fetch_add(1, Ordering::Relaxed);
                     let Ok(copy) = stream.try_clone() else { continue };
+                    let lost: Vec<u64> =
+                        connections().iter().filter(|(_, c)| socket::has_hung_up(c.as_fd())).map(|(n, _)| *n).collect();
                     connections().insert(n, copy);
+                    let wait_for_lost = move || {
+                        while lost.iter().any(|n| connections().contains_key(n)) {
+                            std::thread::sleep(POLL / 10);
+                        }
+                    };
                     scope.spawn(move || {
                         // An error of one connection does not stop the server.
-                        if let Err(e) = serve_connection(stream, image, export) {
+                        if let Err(e) = serve_connection(stream, image, export, wait_for_lost) {
                             crate::complain!("connection closed: {e}");
                         }
                         connections().remove(&n);
@@ -203,12 +215,23 @@ fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::R
         };
         // No further requests are read; those already read are answered.
         connections().values().for_each(|c| c.shutdown(Shutdown::Read));
+        let deadline = Instant::now() + GRACE;
+        while !connections().is_empty() && Instant::now() < deadline {
+            std::thread::sleep(POLL / 10);
+        }
+        connections().values().for_each(|c| c.shutdown(Shutdown::Both));
         ended
     })
 }
 
-fn serve_connection(mut stream: Box<dyn Connection>, image: &Image, export: &Export) -> std::io::Result<()> {
+fn serve_connection(
+    mut stream: Box<dyn Connection>,
+    image: &Image,
+    export: &Export,
+    before_requests: impl FnOnce(),
+) -> std::io::Result<()> {
     let Some(agreed) = nbd::negotiate(&mut stream, export)? else { return Ok(()) };
+    before_requests();
     let answers = Mutex::new(stream.try_clone()?);
     let (requests, queue) = sync_channel::<Request>(CONCURRENT_MAX);
     let queue = Mutex::new(queue);
@@ -219,7 +242,8 @@ fn serve_connection(mut stream: Box<dyn Connection>, image: &Image, export: &Exp
         // Ends the workers when it is dropped, once they have emptied the queue.
         let requests = requests;
         let mut stream = std::io::BufReader::with_capacity(64 << 10, stream);
-        loop {
+        // A TCP socket delivers data even after it has been shut down.
+        while !interrupt::is_interrupted() {
             match nbd::read_request(&mut stream, export)? {
                 None | Some(Request { command: Command::Disconnect, .. }) => return Ok(()),
                 Some(request) => {
@@ -229,6 +253,7 @@ fn serve_connection(mut stream: Box<dyn Connection>, image: &Image, export: &Exp
                 }
             }
         }
+        Ok(())
     })
 }
 
