@@ -85,6 +85,7 @@ pub struct Cursor {
     last: ByteStr,
     page: std::vec::IntoIter<(ByteStr, Bytes)>,
     more: bool,
+    page_len: u64,
 }
 
 impl Cursor {
@@ -96,7 +97,7 @@ impl Cursor {
     pub fn after(prefix: impl Into<Vec<u8>>, name: &ByteStr) -> Self {
         let prefix = prefix.into();
         let last = [&prefix[..], name.as_bytes()].concat().into();
-        Self { prefix, last, page: Vec::new().into_iter(), more: true }
+        Self { prefix, last, page: Vec::new().into_iter(), more: true, page_len: PAGE }
     }
 
     /// Includes a record with an empty name. Ceph skips it, except for journal clients.
@@ -107,7 +108,7 @@ impl Cursor {
     /// The next record's name and value.
     pub fn next(&mut self, ctx: &mut dyn ClsContext) -> Result<Option<(ByteStr, Bytes)>> {
         if self.page.len() == 0 && self.more {
-            let (page, more) = ctx.omap_values(self.last.as_bytes(), &self.prefix, PAGE)?;
+            let (page, more) = ctx.omap_values(self.last.as_bytes(), &self.prefix, self.page_len)?;
             if let Some((last, _)) = page.last() {
                 self.last = last.clone();
             }
@@ -145,6 +146,8 @@ pub fn take<T>(
     max: u64,
     read: impl Fn(Bytes) -> Result<T>,
 ) -> Result<SortedMap<ByteStr, T>> {
+    // Records can be large, and all that is read counts towards the limit of a request.
+    records.page_len = max.min(PAGE);
     let mut found = SortedMap::new();
     while (found.len() as u64) < max.min(LIST_MAX) {
         let Some((name, raw)) = records.next(ctx)? else { break };

@@ -35,3 +35,17 @@ pub fn get(ctx: &mut dyn ClsContext, bytes: Bytes, out: &mut Encoder) -> Result<
     out.put(&ctx.omap_value(&records::key(PREFIX, &name))?);
     Ok(0)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_reads_no_more_than_it_returns() {
+        let mut o = crate::testing::Object::default();
+        let all: SortedMap<ByteStr, Bytes> = (0..100).map(|n| (format!("key{n}").into(), Bytes::new())).collect();
+        assert_eq!(o.call("rbd", "metadata_set", &denc::to_bytes(&all, 0)), Ok(vec![]));
+        assert!(o.call("rbd", "metadata_list", &denc::to_bytes(&(ByteStr::default(), 10_u64), 0)).is_ok());
+        assert_eq!(o.pairs_listed, 10);
+    }
+}
