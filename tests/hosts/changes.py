@@ -38,6 +38,25 @@ def a_disk_moves_to_another_host(d: Deployment) -> None:
     assert osd in d.osds(new) and d.ceph("osd", "stat")["num_up_osds"] == d.ceph("osd", "stat")["num_osds"]
 
 
+def a_replaced_disk_does_not_come_back(d: Deployment) -> None:
+    """Its data is outdated, so it must not replace the current one. A new file system may replace one in the same place."""
+    host = d.hosts[0]
+    before, old = set(d.osds(host)), d.disk(host, "/dev/sdk")
+    host.spirula("disk", "add", old)
+    [osd] = set(d.osds(host)) - before
+    d.wait_clean()
+    host.ok("mkdir", "-p", "/mnt/folder")
+    host.spirula("disk", "replace", f"osd.{osd}", "/mnt/folder")
+    d.wait_clean()
+    line = host.refused("disk", "replace", f"osd.{osd}", old)
+    assert f"has old data of osd.{osd}" in line, line
+    host.spirula("stop", f"osd.{osd}")
+    host.ok("find", "/mnt/folder", "-mindepth", "1", "-delete")
+    host.spirula("disk", "replace", f"osd.{osd}", "/mnt/folder")
+    d.wait_clean()
+    host.spirula("disk", "rm", f"osd.{osd}")
+
+
 def metadata_is_on_a_faster_disk(d: Deployment) -> None:
     """Two OSDs share it, each with a partition; one of them gets a larger disk."""
     if not d.net.disks:
@@ -68,6 +87,10 @@ def metadata_is_on_a_faster_disk(d: Deployment) -> None:
     assert "the CRUSH weight" in said and abs(weight() - 6 / 1024) < 0.0001, said
     d.wait_clean()
     assert host.ok("readlink", "-f", f"/var/lib/ceph/osd/ceph-{osd}/block.db").strip() == f"{fast}p1"
+    # A lost link is restored by adding the disk again.
+    host.spirula("stop", f"osd.{osd}")
+    host.ok("rm", f"/var/lib/ceph/osd/ceph-{osd}/block.db")
+    host.spirula("disk", "add", host.ok("readlink", "-f", f"/var/lib/ceph/osd/ceph-{osd}/block").strip())
     said = host.spirula("disk", "rm", f"osd.{osd}")
     assert f"{fast}p1 is free" in said, said
 

@@ -402,6 +402,7 @@ STEPS = [
     a_disk_is_removed,
     a_disk_is_used_again_whose_osd_ceph_has_removed,
     changes.a_disk_moves_to_another_host,
+    changes.a_replaced_disk_does_not_come_back,
     changes.metadata_is_on_a_faster_disk,
     changes.disks_with_contents_are_refused,
     changes.disks_are_replaced_on_all_hosts_at_once,

@@ -3,7 +3,7 @@
 //! The tree is written beside `kv`, as `kv.new`, and replaces it when it is complete and durable. A crash before leaves
 //! the old file, and the next start begins again. Without enough space, the store keeps what it has, which works as well.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub fn converted_bytes(dir: &Path) -> Option<u64> {
 }
 
 /// Converts the store in `dir`, which is locked.
+///
+/// The caller must sync `dir` before it writes to the store.
 ///
 /// # Errors
 /// If the store is damaged, or a file cannot be written. Whatever happens, the store is whole.
@@ -62,7 +64,6 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
         return Ok(fs::remove_file(&new)?);
     }
     fs::rename(&new, dir.join("kv"))?;
-    File::open(dir)?.sync_all()?;
     tracing::info!("{name}: its metadata is converted");
     Ok(())
 }
@@ -215,7 +216,7 @@ mod tests {
                 fs::copy(done.0.join("superblock"), old.0.join("superblock")).unwrap();
             }
             assert_eq!(converted_bytes(&old.0), Some(len as u64));
-            File::open(old.0.join(NEW)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+            fs::File::open(old.0.join(NEW)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
             assert_eq!(converted_bytes(&old.0), None, "nobody waits for it any more");
             assert!(contents(&old.open().unwrap()) == expected && old.has_tree());
             assert!(!old.0.join(NEW).exists());

@@ -245,6 +245,8 @@ impl Store {
             // The store is as it was. What is wrong with it, if anything, is found when it is opened.
             tracing::warn!("{}: its metadata stays in the old format: {error}", dir.display());
         }
+        // The same holds for the converted file.
+        File::open(dir)?.sync_all()?;
         let devices = open_existing(dir, Access::Write)?;
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         // Without it, older programs refuse shared blocks as damage instead of the format. So a full disk is no reason to

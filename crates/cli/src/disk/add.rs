@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use types::Uuid;
 
 use super::faster::Faster;
-use super::place::{Place, Prepared};
+use super::place::{self, Place, Prepared};
 use crate::dir::{ClusterDir, Daemon, write_file};
 use crate::host::{Cluster, check_name, mon_host, service, wait};
 use crate::{keyrings, lock, process, tools};
@@ -29,15 +29,7 @@ pub(super) fn add(dir: &ClusterDir, place: &str, faster: Faster) -> Result<()> {
     }
     // It is about to be useful that this host knows all monitors.
     mon_host::update(dir)?;
-    if let Some(number) = prepared.number
-        && has_other_store(&mut cluster, number, &prepared.uuid)?
-    {
-        let free = match &prepared.place {
-            Place::Device(device) => format!("`spirula store wipe {} --yes` frees it", device.display()),
-            Place::Folder(_) => "delete what it contains to use it again".to_owned(),
-        };
-        bail!("{place} has old data of osd.{number}, which has another disk now: {free}; nothing was changed");
-    }
+    refuse_old_data(&mut cluster, place, &prepared)?;
     if let Some(number) = prepared.number.filter(|_| prepared.osd.is_none())
         && is_up(&mut cluster, number)?
     {
@@ -45,6 +37,20 @@ pub(super) fn add(dir: &ClusterDir, place: &str, faster: Faster) -> Result<()> {
     }
     let id = make(dir, &mut cluster, &prepared, prepared.number)?;
     say!("osd.{id} runs on {place}; `ceph -s` shows how data moves to it");
+    Ok(())
+}
+
+/// Refuses a place that an OSD used before it got another disk.
+pub(super) fn refuse_old_data(cluster: &mut Cluster, place: &str, prepared: &Prepared) -> Result<()> {
+    if let Some(number) = prepared.number
+        && has_other_store(cluster, number, &prepared.uuid)?
+    {
+        let free = match &prepared.place {
+            Place::Device(device) => format!("`spirula store wipe {} --yes` frees it", device.display()),
+            Place::Folder(_) => "delete what it contains to use it again".to_owned(),
+        };
+        bail!("{place} has old data of osd.{number}, which has another disk now: {free}; nothing was changed");
+    }
     Ok(())
 }
 
@@ -62,6 +68,9 @@ pub(super) fn make(dir: &ClusterDir, cluster: &mut Cluster, new: &Prepared, numb
         service::stop(dir, &osd)?;
         forget_predecessor(dir, &osd, &new.uuid)?;
         new.place.attach(dir, id, &new.uuid, &new.faster)?;
+    } else if let Place::Device(_) = new.place {
+        // They may have been plugged in since the disk was added.
+        place::link_faster(&dir.data(&osd), &new.uuid)?;
     }
     if let Some(size) = new.place.capacity()? {
         let mut conf = dir.conf()?;
@@ -104,6 +113,13 @@ pub(super) fn is_up(cluster: &mut Cluster, id: i32) -> Result<bool> {
 /// Whether the OSD with this number is another one than that with this UUID: it got a new disk, or was removed and made again.
 pub(super) fn has_other_store(cluster: &mut Cluster, id: i32, uuid: &str) -> Result<bool> {
     Ok(is_other(&cluster.json(json!({"prefix": "osd dump"}))?, id, uuid))
+}
+
+/// The number that the cluster has given to the OSD with this UUID.
+pub(super) fn number_of(cluster: &mut Cluster, uuid: &str) -> Result<Option<i32>> {
+    let dump = cluster.json(json!({"prefix": "osd dump"}))?;
+    let found = dump["osds"].as_array().into_iter().flatten().find(|osd| osd["uuid"] == uuid);
+    Ok(found.and_then(|osd| i32::try_from(osd["osd"].as_i64()?).ok()))
 }
 
 fn is_other(dump: &Value, id: i32, uuid: &str) -> bool {

@@ -11,7 +11,7 @@ use store::{Identity, Role};
 use types::error_chain;
 
 use super::scan;
-use crate::dir::{ClusterDir, Daemon};
+use crate::dir::{ClusterDir, Daemon, is_same};
 
 /// What the user gives.
 #[derive(Debug, Clone, Default, Args)]
@@ -90,19 +90,40 @@ fn is_of(found: &Identity, dir: &ClusterDir, osd: Option<i32>) -> bool {
     fsid.is_some_and(|fsid| is("fsid", &fsid)) && osd.is_some_and(|osd| is("daemon", &format!("osd.{osd}")))
 }
 
-/// Those that an OSD had before its disk was replaced. They are of no use without that.
-pub(super) fn left_by(dir: &ClusterDir, osd: i32) -> Faster {
+/// Those that an OSD had before its disk was replaced. They are of no use without that. `is_unfinished`: the replacement was
+/// interrupted, perhaps after it had erased them.
+///
+/// # Errors
+/// If there are several for one purpose.
+pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool) -> Result<Faster> {
     let is_its = |device: PathBuf| {
         let found = store::identify(&device).filter(|found| is_of(found, dir, Some(osd)))?;
         (found.role != Role::Block).then_some((found.role, device))
     };
     let mut found: Faster = scan::devices().into_iter().filter_map(is_its).collect();
-    for (role, device) in erased(&dir.data(&Daemon::Osd(osd))) {
-        if found.iter().all(|(of, _)| *of != role) {
-            found.push((role, device));
+    let data = dir.data(&Daemon::Osd(osd));
+    if is_unfinished {
+        found.extend(erased(&data));
+    }
+    in_use(&data, found)
+}
+
+/// One device for each purpose: the only one, or that which the OSD's folder links to. Others were retired earlier.
+fn in_use(data: &Path, mut found: Faster) -> Result<Faster> {
+    let is_linked = |(role, device): &(Role, PathBuf)| is_same(device, &data.join(role.link()));
+    let linked: Vec<Role> = found.iter().filter(|one| is_linked(one)).map(|(role, _)| *role).collect();
+    found.retain(|one| is_linked(one) || !linked.contains(&one.0));
+    for (i, (role, device)) in found.iter().enumerate() {
+        if let Some((_, other)) = found[..i].iter().find(|(of, _)| of == role) {
+            bail!(
+                "both {} and {} were the OSD's {}: name one with --db or --wal; nothing was changed",
+                other.display(),
+                device.display(),
+                role.link()
+            );
         }
     }
-    found
+    Ok(found)
 }
 
 /// Those that an OSD's folder links to, and that hold nothing: the command that erased them was interrupted before they had
@@ -160,5 +181,18 @@ mod tests {
         };
         let too_small = Err(format!("{} is smaller than 64 MiB; nothing was changed", small.display()));
         assert_eq!(found, [Ok(()), twice(&disk), twice(&ssd), too_small]);
+    }
+
+    #[test]
+    fn of_two_devices_for_metadata_only_the_linked_one_is_used_again() {
+        let data = std::env::temp_dir().join(format!("spirula-disk-retired-{}", std::process::id()));
+        fs::create_dir_all(&data).expect("a temporary folder");
+        let found: Faster = ["retired", "current"].map(|name| (Role::Db, data.join(name))).into();
+        found.iter().try_for_each(|(_, device)| fs::write(device, "")).expect("there is space");
+        let without_link = in_use(&data, found.clone()).ok();
+        std::os::unix::fs::symlink(&found[1].1, data.join("block.db")).expect("there is space");
+        let with_link = in_use(&data, found.clone()).ok();
+        let _ = fs::remove_dir_all(&data);
+        assert_eq!((without_link, with_link), (None, Some(found[1..].to_vec())));
     }
 }

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use sorted::SortedMap;
-use store::{DevicePaths, Role, Store, Superblock};
-use types::Uuid;
+use store::{DevicePaths, Role, Store, Superblock, SuperblockError};
+use types::{Uuid, error_chain};
 
 use super::faster::{self, Faster};
 use super::scan;
@@ -177,12 +177,21 @@ pub(super) fn link(to: &Path, at: &Path) -> Result<()> {
 
 fn prepare_folder(dir: &ClusterDir, folder: &Path) -> Result<Identity> {
     let file = folder.join("uuid");
-    if let Ok(superblock) = Superblock::read(&folder.join("store")) {
-        let fsid = fsid_of(dir)?;
-        if let Some(theirs) = superblock.meta.get("fsid").filter(|theirs| **theirs != fsid) {
-            bail!("{} holds an OSD of cluster {theirs}; nothing was changed", folder.display());
+    match Superblock::read(&folder.join("store")) {
+        Ok(superblock) => {
+            let fsid = fsid_of(dir)?;
+            if let Some(theirs) = superblock.meta.get("fsid").filter(|theirs| **theirs != fsid) {
+                bail!("{} holds an OSD of cluster {theirs}; nothing was changed", folder.display());
+            }
+            if let Some(daemon) = superblock.meta.get("daemon").filter(|daemon| !daemon.starts_with("osd.")) {
+                bail!("{} holds the store of {daemon}; nothing was changed", folder.display());
+            }
+            return Ok(Identity::of(superblock.uuid, &superblock.meta));
         }
-        return Ok(Identity::of(superblock.uuid, &superblock.meta));
+        Err(SuperblockError::Missing) => {}
+        Err(e) => {
+            bail!("{} holds a store that cannot be used: {}; nothing was changed", folder.display(), error_chain(&e))
+        }
     }
     if file.exists() {
         return Identity::written(&file);
@@ -246,9 +255,7 @@ fn attach_device(dir: &ClusterDir, device: &Path, osd: i32, uuid: &str, faster: 
     let stable = stable_name(device);
     if store::identify(device).is_some() {
         link(&stable, &data.join(Role::Block.link()))?;
-        for (role, device) in faster::of_store(uuid) {
-            link(&stable_name(&device), &data.join(role.link()))?;
-        }
+        link_faster(&data, uuid)?;
     } else {
         // Once they are erased, only these links say that they are this OSD's.
         for (role, device) in faster {
@@ -263,6 +270,18 @@ fn attach_device(dir: &ClusterDir, device: &Path, osd: i32, uuid: &str, faster: 
     }
     let _ = fs::remove_file(pending(dir, device));
     Ok(())
+}
+
+/// Adds the missing links to the faster devices of an existing store.
+pub(super) fn link_faster(data: &Path, uuid: &str) -> Result<()> {
+    let mut missing = faster::of_store(uuid).into_iter().filter(|(role, _)| !data.join(role.link()).is_symlink());
+    missing.try_for_each(|(role, device)| link(&stable_name(&device), &data.join(role.link())))
+}
+
+/// Whether a command was interrupted while it made a store for this OSD on the disk `text`.
+pub(super) fn is_unfinished(dir: &ClusterDir, text: &str, osd: i32) -> bool {
+    let begun = fs::canonicalize(text).and_then(|device| fs::read(pending(dir, &device)));
+    begun.is_ok_and(|uuid| fs::read(dir.data(&Daemon::Osd(osd)).join("uuid")).is_ok_and(|its| its == uuid))
 }
 
 /// The name of a device that stays the same when disks are found in another order.
@@ -300,6 +319,24 @@ mod tests {
         let _ = fs::remove_dir_all(&root);
         assert!(failed.is_err());
         assert_eq!(found, (true, vec![(Role::Db, db)]));
+    }
+
+    #[test]
+    fn a_folder_with_the_store_of_a_monitor_or_a_damaged_one_is_refused() {
+        let root = std::env::temp_dir().join(format!("spirula-disk-foreign-{}", std::process::id()));
+        let (dir, folder) = (ClusterDir::host(&root).expect("a path"), root.join("mnt"));
+        fs::create_dir_all(root.join("etc/ceph")).expect("a temporary folder");
+        write_file(&dir.conf_file(), "[global]\nfsid = f\n").expect("there is space");
+        let meta = [("daemon".to_owned(), "mon.a".to_owned())].into();
+        Store::mkfs(&folder.join("store"), &store::Geometry::new(Uuid::default(), 64 << 20), meta).expect("it is new");
+        fs::write(folder.join("uuid"), "some").expect("there is space");
+        let why = || prepare_folder(&dir, &folder).err().map(|e| e.to_string()).unwrap_or_default();
+        let of_monitor = why();
+        fs::write(folder.join("store/superblock"), "damaged").expect("there is space");
+        let damaged = why();
+        let _ = fs::remove_dir_all(&root);
+        assert!(of_monitor.contains("the store of mon.a"), "{of_monitor}");
+        assert!(damaged.contains("a store that cannot be used"), "{damaged}");
     }
 
     #[test]

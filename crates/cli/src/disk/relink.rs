@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use store::Role;
 
 use super::{place, scan};
@@ -16,7 +16,7 @@ use super::{place, scan};
 /// need not wait for those of this machine.
 ///
 /// # Errors
-/// If a link cannot be replaced.
+/// If a link cannot be replaced, or several devices have its store.
 pub fn relink(data: &Path, on_host: bool) -> Result<()> {
     relink_among(data, on_host, &scan::devices)
 }
@@ -33,9 +33,20 @@ fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) 
         if !are_lost && !link.is_symlink() || is_its(&link, role) {
             continue;
         }
-        if let Some(device) = devices().iter().find(|device| is_its(device, role)) {
-            tracing::info!("{} has another name now: {}", link.display(), device.display());
-            place::link(&place::stable_name(device), &link)?;
+        let found: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
+        match &found[..] {
+            [] => {}
+            [device] => {
+                tracing::info!("{} has another name now: {}", link.display(), device.display());
+                place::link(&place::stable_name(device), &link)?;
+            }
+            // One may be a snapshot, which lacks the latest writes.
+            [first, second, ..] => bail!(
+                "both {} and {} have the store of {2}: detach the copy, or link the current one with `ln -sfn DEVICE {2}`",
+                first.display(),
+                second.display(),
+                link.display()
+            ),
         }
     }
     Ok(())
@@ -70,6 +81,9 @@ mod tests {
         fs::remove_file(folders[1].join("block")).expect("it exists");
         let restored =
             relink_among(&folders[1], true, &|| disks.to_vec()).map(|()| fs::read_link(folders[1].join("block")));
+        fs::copy(&disks[0], &disks[2]).expect("there is space");
+        fs::remove_file(folders[1].join("block")).expect("it exists");
+        let copied = relink_among(&folders[1], true, &|| disks.to_vec()).map_err(|e| e.to_string());
         // One that is missing keeps its link, which says where it was.
         fs::remove_file(&disks[1]).expect("it exists");
         let missing =
@@ -78,6 +92,7 @@ mod tests {
         assert!(relinked.iter().all(Result::is_ok), "{relinked:?}");
         assert_eq!(found.map(|link| link.expect("a link")), [disks[1].clone(), disks[0].clone()]);
         assert_eq!(restored.expect("a device has it").expect("a link"), disks[0]);
+        assert!(copied.as_ref().is_err_and(|why| why.contains("vda and") && why.contains("vdc have")), "{copied:?}");
         assert_eq!(missing.expect("nothing is changed").expect("a link"), disks[1]);
     }
 }

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use store::Contents;
-use types::error_chain;
+use store::{Contents, Superblock};
+use types::{Uuid, error_chain};
 
 use super::add::{has_other_store, other_host};
 use super::faster;
@@ -20,6 +20,7 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     let daemon: Daemon = osd.parse()?;
     let Daemon::Osd(id) = daemon else { bail!("{osd} is not an OSD") };
     dir.find(&daemon)?;
+    check_folder(dir, &daemon)?;
     interrupt::catch();
     let mut cluster = Cluster::open(dir)?;
     if let Some(host) = other_host(dir, &mut cluster, id)? {
@@ -28,7 +29,7 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         say!("{osd} runs on {host}, where its disk is now; only its folder here was removed");
         return Ok(());
     }
-    if let Ok(uuid) = osd_folder::uuid(dir, id)
+    if let Some(uuid) = uuid_of(dir, id)
         && has_other_store(&mut cluster, id, &uuid.to_string())?
     {
         service::remove(dir, &daemon)?;
@@ -73,6 +74,21 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     Ok(())
 }
 
+/// Refuses an OSD whose folder has the store of another one, which would be deleted: file systems may have been mounted in the
+/// wrong places.
+pub(super) fn check_folder(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
+    match Superblock::read(&dir.data(osd).join("store")) {
+        Ok(superblock) => osd_folder::check_owner(dir, osd, &superblock),
+        Err(_) => Ok(()),
+    }
+}
+
+/// The UUID of an OSD of this host, even if its disk is dead.
+fn uuid_of(dir: &ClusterDir, osd: i32) -> Option<Uuid> {
+    let written = || fs::read_to_string(dir.data(&Daemon::Osd(osd)).join("uuid")).ok()?.trim().parse().ok();
+    osd_folder::uuid(dir, osd).ok().or_else(written)
+}
+
 /// Erases the disk of the OSD in `data`, unless something else is there: after a reboot, another disk may have its name.
 fn wipe(data: &Path, device: &Path) -> Result<(), String> {
     let uuid = fs::read_to_string(data.join("uuid")).unwrap_or_default();
@@ -104,8 +120,7 @@ pub(super) fn detach(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use store::{DevicePaths, Store};
-    use types::Uuid;
+    use store::{DevicePaths, Geometry, Store};
 
     use super::*;
 
@@ -129,5 +144,35 @@ mod tests {
         let _ = fs::remove_dir_all(&lab);
         assert!(swapped.as_ref().is_err_and(|why| why.contains("holds the store of osd.2")), "{swapped:?}");
         assert_eq!((own, left), (Ok(()), [None, Some("osd.2".to_owned())]));
+    }
+
+    fn host(name: &str) -> (PathBuf, ClusterDir) {
+        let root = std::env::temp_dir().join(format!("spirula-disk-{name}-{}", std::process::id()));
+        let dir = ClusterDir::host(&root).expect("a path");
+        fs::create_dir_all(root.join("etc/ceph")).expect("a temporary folder");
+        write_file(&dir.conf_file(), "[global]\nfsid = f\n").expect("there is space");
+        (root, dir)
+    }
+
+    #[test]
+    fn an_osd_is_not_removed_while_its_folder_has_the_store_of_another_one() {
+        let (root, dir) = host("swapped");
+        let store = dir.make_data(&Daemon::Osd(3)).expect("a temporary folder").join("store");
+        let meta = [("daemon".to_owned(), "osd.4".to_owned())].into();
+        Store::mkfs(&store, &Geometry::new(Uuid::default(), 64 << 20), meta).expect("it is empty");
+        let refused = rm(&dir, "osd.3", true).map_err(|e| e.to_string());
+        let _ = fs::remove_dir_all(&root);
+        assert!(refused.as_ref().is_err_and(|why| why.contains("belongs to daemon osd.4")), "{refused:?}");
+    }
+
+    #[test]
+    fn an_osd_whose_disk_is_gone_is_still_told_from_its_successor() {
+        let (root, dir) = host("gone");
+        let (data, uuid) = (dir.make_data(&Daemon::Osd(3)).expect("a temporary folder"), Uuid::from_random([1; 16]));
+        fs::write(data.join("uuid"), format!("{uuid}\n")).expect("there is space");
+        std::os::unix::fs::symlink(root.join("gone"), data.join("block")).expect("there is space");
+        let found = uuid_of(&dir, 3);
+        let _ = fs::remove_dir_all(&root);
+        assert_eq!(found, Some(uuid));
     }
 }

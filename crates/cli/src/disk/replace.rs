@@ -9,9 +9,10 @@ use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
 
-use super::add::{is_up, make, other_host};
+use super::add::{is_up, make, number_of, other_host, refuse_old_data};
 use super::faster::{self, Faster};
-use super::place::Place;
+use super::place::{Place, is_unfinished};
+use super::remove::{check_folder, detach};
 use crate::dir::{ClusterDir, Daemon};
 use crate::host::turn::Turn;
 use crate::host::{Cluster, service, wait};
@@ -35,6 +36,7 @@ pub(super) fn replace(dir: &ClusterDir, osd: &str, place: &str, faster: Faster, 
 
 fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster: Faster, force: bool) -> Result<()> {
     let _lock = lock::take(dir, "disk-replace")?;
+    check_folder(dir, osd)?;
     let mut cluster = Cluster::open(dir)?;
     if let Some(host) = other_host(dir, &mut cluster, id)? {
         bail!("{osd} runs on {host}: replace its disk there; nothing was changed");
@@ -43,10 +45,14 @@ fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster:
     if !force && let Some(why) = objection(&mut cluster, id)? {
         bail!("{osd} cannot be replaced now: {why}; nothing was changed; --force replaces it nevertheless");
     }
-    let faster = if faster.is_empty() { faster::left_by(dir, id) } else { faster };
-    let new = Place::prepare(dir, place, faster, Some(id))?;
+    let faster = if faster.is_empty() { faster::left_by(dir, id, is_unfinished(dir, place, id))? } else { faster };
+    let mut new = Place::prepare(dir, place, faster, Some(id))?;
     if let Some(other) = new.number.or(new.osd).filter(|other| *other != id) {
         bail!("{place} is not free: it holds the data of osd.{other}; nothing was changed");
+    }
+    refuse_old_data(&mut cluster, place, &new)?;
+    if let Some(other) = number_of(&mut cluster, &new.uuid)?.filter(|other| *other != id) {
+        bail!("{place} was being added as osd.{other}: `spirula disk add {place}` completes that; nothing was changed");
     }
     let known = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
     if known["osd_fsid"] != new.uuid.as_str() {
@@ -65,7 +71,8 @@ fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster:
         }
         // Its copies are lost with the disk; the check above says that others are there.
         cluster.ask(&json!({"prefix": "osd destroy", "id": id.to_string(), "yes_i_really_mean_it": true}))?;
-        super::remove::detach(dir, osd)?;
+        detach(dir, osd)?;
+        new.osd = None;
     }
     // From now on, the cluster knows what is missing.
     drop(turn);

@@ -184,8 +184,9 @@ pub fn identify(path: &Path) -> Option<Identity> {
 /// It is in use, or cannot be written.
 pub fn wipe(path: &Path) -> Result<(), DeviceError> {
     let device = FileDevice::open_disk(path, crate::device::Access::Write)?;
-    let len = device.len();
     let wipe = || -> io::Result<()> {
+        // A store uses only whole blocks, but a partition table also the last sectors.
+        let len = super::disk::len(&std::fs::File::open(path)?)?;
         // The place at the end is for the copy of a partition table.
         for at in [PLACES[1], LOG_AT, len.saturating_sub(AREA), PLACES[0]] {
             let end = (at + AREA).min(len);

@@ -121,6 +121,10 @@ fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
         store::wipe(&device).unwrap();
         assert_eq!(store::contents(&device).unwrap(), Contents::Nothing);
     }
+    let uneven = lab.device("uneven", 64 * MIB + 512);
+    overwrite(&uneven, 64 * MIB, b"EFI PART");
+    store::wipe(&uneven).unwrap();
+    assert_eq!(store::contents(&uneven).unwrap(), Contents::Nothing);
     let refused = |devices| lab.mkfs("osd.1", &devices).unwrap_err();
     lab.store("osd.2");
     assert!(refused(on(lab.path("osd.2.disk"))).contains("the store of osd.2 of cluster f"));
