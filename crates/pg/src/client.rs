@@ -894,6 +894,11 @@ impl PgCopy {
         here.chain(self.backoffs.objects()).cloned().collect()
     }
 
+    pub(crate) fn is_awaited(&self, soid: &HObject) -> bool {
+        self.waiting.for_object.get(soid).is_some_and(|ops| !ops.is_empty())
+            || self.backoffs.objects().any(|o| o == soid)
+    }
+
     // --- requeueing
 
     pub(crate) fn requeue_waiting_for_map(&mut self) {

@@ -281,6 +281,17 @@ impl Primary {
     /// Recovers an object at once, because a client waits for it.
     pub(crate) fn recover_now(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         let soid = &pg.head_first(soid).into_owned();
+        if !self.recovery.is_recovering(soid)
+            && let Some(clone) = self.clone_to_push_first(pg, env, soid)
+            && (self.recovery.is_recovering(&clone) || self.recover_object(pg, env, &clone))
+        {
+            // `give_up` continues with the head.
+            return;
+        }
+        self.start_if_possible(pg, env, soid);
+    }
+
+    fn start_if_possible(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         if !self.recovery.is_recovering(soid) && !self.missing_loc.is_unfound(soid) {
             self.recover_object(pg, env, soid);
         }
@@ -458,6 +469,9 @@ impl Primary {
             env.out.push(PgOutput::RecoveryDone { slots: 1 });
         }
         self.repair_stalled(pg, env, soid);
+        if soid.is_snap() && pg.is_awaited(&soid.head()) {
+            self.start_if_possible(pg, env, &soid.head());
+        }
         match self.stage() {
             Some(Stage::Recovering) => (),
             // Only walking along the lists shows whether more has to be pushed.

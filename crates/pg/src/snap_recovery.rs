@@ -1,5 +1,5 @@
-//! Recovers a head and its clones without sending their shared data twice. The head goes first, because its snapset says
-//! what the clones share.
+//! Recovers a head and its clones without sending their shared data twice. The primary pulls the head first, because its
+//! snapset says what the clones share. It pushes a clone first, because only clones never change.
 
 use std::borrow::Cow;
 
@@ -13,8 +13,8 @@ use crate::object::SS_ATTR;
 use crate::primary::Primary;
 use crate::snap_subsets::{Subsets, clone_subsets, head_subsets, shared_with_head};
 
-/// Sending this many bytes takes longer than waiting for another clone to arrive.
-const SHARED_MIN: u64 = 256 << 10;
+/// Keeping this many bytes shared is worth waiting for a clone to arrive.
+const SHARED_MIN: u64 = 16 << 10;
 
 fn subsets(env: &Env, family: &SnapSet, soid: &HObject, size: u64, has: impl Fn(&HObject) -> bool) -> Option<Subsets> {
     let limit = env.cfg.recover_clone_overlap_limit;
@@ -77,9 +77,14 @@ impl PgCopy {
 
     /// Limits the pull of a clone to the data that our other clones do not share. What a head shares is known only to its
     /// source, so its pull names our newest clone, without ranges. Older versions ignore that, and send everything.
-    pub(crate) fn with_local_clones(&self, env: &Env, info: ObjectRecoveryInfo) -> ObjectRecoveryInfo {
+    pub(crate) fn with_local_clones(
+        &self,
+        env: &Env,
+        info: ObjectRecoveryInfo,
+        is_intact: impl Fn(&HObject) -> bool,
+    ) -> ObjectRecoveryInfo {
         let ss = self.family(env, &info.soid);
-        let has = |clone: &HObject| self.has_object(env.store, clone);
+        let has = |clone: &HObject| is_intact(clone) && self.has_object(env.store, clone);
         if !info.soid.is_snap() {
             let newest = ss.clones.iter().rev().map(|snap| info.soid.with_snap(*snap)).find(has);
             let clone_subset = newest.into_iter().map(|clone| (clone, IntervalSet::new())).collect();
@@ -138,10 +143,25 @@ impl Primary {
         let Some(missing) = self.peers.missing.get(&osd) else { return info };
         // The head does not count, because clients may write to it meanwhile.
         let has = |clone: &HObject| clone.is_snap() && !missing.contains(clone) && self.is_backfilled_at(osd, clone);
+        let is_repair = self.scrub.repairs.is_repairing(&info.soid);
+        let has = |clone: &HObject| has(clone) && (!is_repair || self.scrub.may_repair_from(&info.soid, clone, osd));
         match subsets(env, family, &info.soid, info.size, has) {
             Some(Subsets { data, clones }) => ObjectRecoveryInfo { copy_subset: data, clone_subset: clones, ..info },
             None => info,
         }
+    }
+
+    /// The clone that a replica should get before a head that clients wait for. Otherwise it would store their shared data
+    /// twice.
+    pub(crate) fn clone_to_push_first(&self, pg: &PgCopy, env: &Env, head: &HObject) -> Option<HObject> {
+        if !head.is_head() || pg.missing.contains(head) || self.scrub.repairs.is_repairing(head) {
+            return None;
+        }
+        let family = pg.family(env, head);
+        let clone = head.with_snap(*family.clones.last()?);
+        let is_needed = self.missing_loc.needs(&clone).is_some_and(|item| !item.is_delete);
+        let can_push = is_needed && !pg.missing.contains(&clone) && !self.scrub.repairs.is_repairing(&clone);
+        (can_push && shared_with_head(&family, clone.snap).size() >= SHARED_MIN).then_some(clone)
     }
 
     /// Whether the backfill of an object should wait for a clone that is being sent and shares much of its data.

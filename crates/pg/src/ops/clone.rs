@@ -220,6 +220,7 @@ impl Exec<'_, '_> {
         self.clean.mark_data_region_dirty(0, size.max(from.size));
         self.clean.mark_omap_dirty();
         self.resize(from.size);
+        self.note_alloc_hint(from.expected_object_size, from.expected_write_size, from.alloc_hint_flags);
         let oi = &mut self.obs.oi;
         const COPIED: u32 = object_flag::DATA_DIGEST | object_flag::OMAP_DIGEST | object_flag::OMAP;
         oi.flags = oi.flags & !COPIED | from.flags & COPIED;

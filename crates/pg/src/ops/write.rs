@@ -194,13 +194,18 @@ impl Exec<'_, '_> {
     pub fn set_alloc_hint(&mut self, object_size: u64, write_size: u64, flags: u32) {
         self.create_object();
         self.modify = true;
-        let oi = &mut self.obs.oi;
-        let same = (oi.expected_object_size, oi.expected_write_size, oi.alloc_hint_flags);
-        if same == (object_size, write_size, flags) {
-            return;
+        if self.note_alloc_hint(object_size, write_size, flags) {
+            self.push(TxOp::SetAllocHint { coll: self.coll(), oid: self.goid.clone(), object_size, write_size, flags });
         }
+    }
+
+    /// Records which hint the store has for the object, so that it need not be told the same one again. Returns whether
+    /// that is another one.
+    pub fn note_alloc_hint(&mut self, object_size: u64, write_size: u64, flags: u32) -> bool {
+        let oi = &mut self.obs.oi;
+        let before = (oi.expected_object_size, oi.expected_write_size, oi.alloc_hint_flags);
         (oi.expected_object_size, oi.expected_write_size, oi.alloc_hint_flags) = (object_size, write_size, flags);
-        self.push(TxOp::SetAllocHint { coll: self.coll(), oid: self.goid.clone(), object_size, write_size, flags });
+        before != (object_size, write_size, flags)
     }
 
     /// Deletes the object. If it has clones, or gets one by this, it stays as a whiteout for their snapset.
@@ -218,6 +223,7 @@ impl Exec<'_, '_> {
         self.clean.mark_omap_dirty();
         self.stats.num_wr += 1;
         self.resize(0);
+        self.note_alloc_hint(0, 0, 0);
         let oi = &mut self.obs.oi;
         oi.clear_data_digest();
         oi.clear_omap_digest();

@@ -34,7 +34,13 @@ impl Primary {
             copy_subset: IntervalSet::from_iter([(0, u64::MAX)]),
             ..ObjectRecoveryInfo::default()
         };
-        let info = if partly { pg.with_local_clones(env, whole) } else { whole };
+        let info = if partly {
+            pg.with_local_clones(env, whole, |_| true)
+        } else if soid.is_snap() && self.scrub.repairs.has_replaced_clones() {
+            pg.with_local_clones(env, whole, |clone| self.scrub.may_repair_from(soid, clone, pg.whoami))
+        } else {
+            whole
+        };
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let transfer = Transfer { info, progress, awaited: 0 };
         pg.send_pull(env, from, soid, &transfer);

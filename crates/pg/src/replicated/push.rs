@@ -126,11 +126,7 @@ impl Primary {
         let all: SortedMap<OsdId, Transfer> = replicas
             .into_iter()
             .map(|osd| {
-                let info = match self.scrub.repairs.is_repairing(soid) {
-                    // Its clones may be damaged as well.
-                    true => info.clone(),
-                    false => self.with_clones_of(env, osd, &family, info.clone()),
-                };
+                let info = self.with_clones_of(env, osd, &family, info.clone());
                 (osd, Transfer { info, progress: progress.clone(), awaited: 0 })
             })
             .collect();

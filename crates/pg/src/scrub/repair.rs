@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use node::Level;
 use types::{HObject, OsdId};
 
-use super::Kind;
 use super::compare::Finding;
 use super::keep_copy::log_choices;
 use super::repairs::{Check, Repair};
 use super::verdict::Verdict;
+use super::{Kind, Scrub};
 use crate::bad_copies::BadCopies;
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -205,7 +205,7 @@ impl Primary {
         }
         pg.count_repaired(repair.shallow, repair.deep, replaced);
         if replaced {
-            self.scrub.repairs.set_unrecoverable(soid, false);
+            self.scrub.repairs.replaced(repair);
             if !is_delete && bad.contains(&pg.whoami) {
                 env.scrubs.count_repair();
             }
@@ -238,6 +238,16 @@ impl Primary {
         self.schedule_scrub(pg, env);
         self.share_info(pg, env);
         pg.stat_changed(env);
+    }
+}
+
+impl Scrub {
+    /// Whether the repair of a clone on an OSD may use the data of another clone there. Otherwise, one bad block that many
+    /// clones share would leave each with a copy of all its data. The head says what they share, so it must be consistent.
+    pub(crate) fn may_repair_from(&self, soid: &HObject, clone: &HObject, osd: OsdId) -> bool {
+        let is_consistent =
+            |head| !self.bad_snapsets.contains(head) && self.results.as_ref().is_some_and(|r| r.clears(head));
+        soid.is_snap() && self.repairs.may_share(soid, clone, osd) && is_consistent(&soid.head())
     }
 }
 

@@ -138,6 +138,8 @@ pub(crate) struct Repairs {
     unrecoverable: BTreeSet<HObject>,
     /// Copies of ours that were unreadable: when last, and how often in a row.
     unreadable: BTreeMap<HObject, (Duration, u32)>,
+    /// The clones that have been replaced since the last summary, and on which OSDs.
+    replaced_clones: BTreeMap<HObject, Vec<OsdId>>,
 }
 
 impl Repairs {
@@ -217,6 +219,26 @@ impl Repairs {
         self.in_progress.remove(soid)
     }
 
+    /// Bad copies have been replaced.
+    pub fn replaced(&mut self, repair: &Repair) {
+        let BadCopies { soid, bad, is_delete, .. } = &repair.copies;
+        self.set_unrecoverable(soid, false);
+        if soid.is_snap() && !is_delete && repair.chosen.is_none() {
+            self.replaced_clones.insert(soid.clone(), bad.clone());
+        }
+    }
+
+    pub fn has_replaced_clones(&self) -> bool {
+        !self.replaced_clones.is_empty()
+    }
+
+    /// Whether `soid` is being repaired on an OSD, and may get the data that it shares from `clone` there. Only a clone that
+    /// has just been replaced is known not to have the same bad blocks.
+    pub fn may_share(&self, soid: &HObject, clone: &HObject, osd: OsdId) -> bool {
+        self.in_progress.get(soid).is_some_and(|repair| repair.chosen.is_none())
+            && self.replaced_clones.get(clone).is_some_and(|osds| osds.contains(&osd))
+    }
+
     pub fn repaired(&mut self) {
         if let Some(p) = &mut self.progress {
             p.repaired += 1;
@@ -241,6 +263,7 @@ impl Repairs {
     /// failing, and the OSD should leave its PGs to the others.
     pub fn count_unreadable(&mut self, pgid: PgId, env: &mut Env, soid: &HObject) {
         let now = env.now.mono;
+        self.replaced_clones.clear();
         self.unreadable.retain(|_, (at, _)| now < *at + UNREADABLE_WITHIN);
         let (at, times) = self.unreadable.entry(soid.clone()).or_insert((now, 0));
         (*at, *times) = (now, *times + 1);
@@ -255,6 +278,7 @@ impl Repairs {
         if !self.is_idle() {
             return None;
         }
+        self.replaced_clones.clear();
         let p = self.progress.take()?;
         let mut message = format!("repaired {} of {} objects", p.repaired, p.total);
         if !p.failed.is_empty() {

@@ -23,6 +23,8 @@ type Key = (String, Vec<u8>);
 pub struct Results {
     objects: SortedMap<Key, Bytes>,
     snapsets: SortedMap<Key, Bytes>,
+    /// Some findings are not listed.
+    is_truncated: bool,
 }
 
 fn key(id: &ScrubObjectId) -> Key {
@@ -39,13 +41,23 @@ impl Results {
     pub fn add_object(&mut self, found: &InconsistentObject) {
         if self.objects.len() < FINDINGS_MAX {
             self.objects.insert(key(&found.object), to_bytes(found, types::features::ALL));
+        } else {
+            self.is_truncated = true;
         }
     }
 
     pub fn add_snapset(&mut self, found: &InconsistentSnapset) {
         if self.snapsets.len() < FINDINGS_MAX {
             self.snapsets.insert(key(&found.object), to_bytes(found, types::features::ALL));
+        } else {
+            self.is_truncated = true;
         }
+    }
+
+    /// Whether nothing is wrong with an object, or no longer.
+    pub fn clears(&self, soid: &HObject) -> bool {
+        let key = key(&soid.into());
+        !self.is_truncated && [&self.objects, &self.snapsets].iter().all(|found| !found.contains_key(&key))
     }
 
     /// The object has been repaired.

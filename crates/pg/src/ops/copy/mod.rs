@@ -228,6 +228,7 @@ impl Exec<'_, '_> {
         self.clean.mark_data_region_dirty(0, old.max(new));
         self.clean.mark_omap_dirty();
         self.resize(new);
+        self.note_alloc_hint(0, 0, 0);
         self.stats.num_wr += 1;
         self.stats.num_wr_kb += kib(new);
         let oi = &mut self.obs.oi;

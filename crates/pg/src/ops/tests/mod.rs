@@ -53,6 +53,8 @@ struct Rig {
     sent: Vec<(ConnId, Message)>,
     /// The asynchronous reads that ops asked for.
     bulk_reads: Vec<ReadRange>,
+    /// The transaction of the last write.
+    last_txn: os::Transaction,
     /// Fields of the next message.
     msg: MOSDOp,
 }
@@ -95,6 +97,7 @@ impl Rig {
             stats: ObjectStatSum::default(),
             sent: Vec::new(),
             bulk_reads: Vec::new(),
+            last_txn: os::Transaction::default(),
             msg,
         }
     }
@@ -216,6 +219,7 @@ impl Rig {
             assert_eq!(entry.version.version, self.last_update.version + 1 + i as u64);
         }
         self.store.apply(&set.txn).expect("a transaction that the store takes");
+        self.last_txn = set.txn;
         let last = set.log.last().expect("every write is logged");
         self.last_update = last.version;
         self.last_user_version = self.last_user_version.max(last.user_version);

@@ -249,3 +249,19 @@ fn statistics_stay_correct_through_rollback_truncate_and_delete() {
     }
     assert_eq!((r.sums(), r.counted()), ((1, 0, 0, 4), (1, 0, 0, 4)));
 }
+
+#[test]
+fn the_store_gets_a_hint_again_after_it_has_lost_it_with_the_data() {
+    let mut r = Rig::new();
+    let is_told = |r: &mut Rig, flags| {
+        let args = OpArgs::AllocHint { expected_object_size: 9, expected_write_size: 9, flags };
+        assert_eq!(r.run("o", vec![OsdOp::new(op::SETALLOCHINT, args, ""), write(0, "x")]), 0);
+        r.last_txn.ops.iter().any(|op| matches!(op, os::TxOp::SetAllocHint { .. }))
+    };
+    assert_eq!([1, 1].map(|flags| is_told(&mut r, flags)), [true, false]);
+    r.snaps(3, &[3]);
+    assert_eq!(r.run("o", vec![plain(op::DELETE)]), 0);
+    assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [true, true]);
+    assert_eq!(r.roll_back("o", 3), 0);
+    assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [false, true]);
+}
