@@ -117,6 +117,7 @@ struct Inner {
     unreadable: SortedSet<u64>,
     /// This many further reads fail.
     reads_failing: u32,
+    failed_reads: u64,
     bytes_written: u64,
 }
 
@@ -131,6 +132,12 @@ pub struct SimSpace {
 impl SimSpace {
     fn new(size: u64) -> Arc<Self> {
         Arc::new(Self { size, taken: Mutex::default() })
+    }
+
+    /// A copy in which the devices use this many bytes.
+    fn after_crash(&self, used: u64) -> Arc<Self> {
+        let [_, others, reserve] = *locked(&self.taken);
+        Arc::new(Self { size: self.size, taken: Mutex::new([used, others, reserve]) })
     }
 
     fn free(taken: &[u64; 3], size: u64) -> u64 {
@@ -189,9 +196,9 @@ fn locked<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SimDevice {
-    fn new(faults: &Arc<Mutex<Faults>>, content: Content) -> Arc<Self> {
+    fn new(faults: &Arc<Mutex<Faults>>, space: Option<Arc<SimSpace>>, content: Content) -> Arc<Self> {
         let inner = Inner { now: content.clone(), synced: content, ..Inner::default() };
-        Arc::new(Self { faults: faults.clone(), space: None, inner: inner.into() })
+        Arc::new(Self { faults: faults.clone(), space, inner: inner.into() })
     }
 
     /// Lets syncs succeed without effect, to check that a test notices.
@@ -222,6 +229,11 @@ impl SimDevice {
     /// Makes a page unreadable until it is overwritten (a latent sector error).
     pub fn make_page_unreadable(&self, page: u64) {
         locked(&self.inner).unreadable.insert(page);
+    }
+
+    /// How many reads have met an unreadable page.
+    pub fn failed_reads(&self) -> u64 {
+        locked(&self.inner).failed_reads
     }
 
     /// Makes the next `n` reads fail.
@@ -282,6 +294,7 @@ impl BlockDevice for SimDevice {
             return Err(io::Error::other("simulated read error"));
         }
         if !inner.unreadable.is_empty() && pieces(off, buf.len()).any(|(page, ..)| inner.unreadable.contains(&page)) {
+            inner.failed_reads += 1;
             return Err(io::Error::other("simulated unreadable sector"));
         }
         inner.now.read(off, buf)
@@ -413,19 +426,14 @@ impl Default for SimDisk {
 
 impl SimDisk {
     pub fn new() -> Self {
-        Self::with(Default::default(), Default::default(), Default::default())
+        Self::with(None, Default::default())
     }
 
-    fn with(block: Content, wal: Content, kv: Content) -> Self {
+    /// `contents` are those of `block`, `wal` and `kv`.
+    fn with(space: Option<Arc<SimSpace>>, contents: [Content; 3]) -> Self {
         let faults = Arc::default();
-        Self {
-            block: SimDevice::new(&faults, block),
-            wal: SimDevice::new(&faults, wal),
-            kv: SimDevice::new(&faults, kv),
-            faults,
-            space: None,
-            raw: None,
-        }
+        let [block, wal, kv] = contents.map(|content| SimDevice::new(&faults, space.clone(), content));
+        Self { block, wal, kv, faults, space, raw: None }
     }
 
     /// A raw disk with an empty store. Its log has `ring` bytes; `others` says which devices it has besides `block`, and
@@ -433,7 +441,7 @@ impl SimDisk {
     pub fn raw(size: u64, ring: u64, others: &[(Role, u64)]) -> Self {
         let content = |len| Content { len, ..Content::default() };
         let len_of = |role| others.iter().find(|(r, _)| *r == role).map_or(0, |(_, len)| *len);
-        let mut disk = Self::with(content(size), content(len_of(Role::Wal)), content(len_of(Role::Db)));
+        let mut disk = Self::with(None, [size, len_of(Role::Wal), len_of(Role::Db)].map(content));
         disk.raw = Some(others.iter().map(|(role, _)| *role).collect());
         let formatted = disk.disks().format(Uuid::from_random([9; 16]), ring, 1, Default::default());
         formatted.expect("the disk is large enough, and nothing fails yet");
@@ -467,11 +475,8 @@ impl SimDisk {
 
     /// An empty disk on a file system of this size.
     pub fn within(size: u64) -> (Self, Arc<SimSpace>) {
-        let (space, faults) = (SimSpace::new(size), Arc::default());
-        let device =
-            || Arc::new(SimDevice { faults: Arc::clone(&faults), space: Some(space.clone()), inner: Mutex::default() });
-        let (block, wal, kv) = (device(), device(), device());
-        (Self { block, wal, kv, faults, space: Some(space.clone()), raw: None }, space)
+        let space = SimSpace::new(size);
+        (Self::with(Some(space.clone()), Default::default()), space)
     }
 
     pub fn devices(&self) -> Devices {
@@ -494,9 +499,10 @@ impl SimDisk {
     /// The disk after a power failure. `random(n)` returns a number below `n`.
     pub fn crash(&self, lost: CrashLoss, random: &mut dyn FnMut(u64) -> u64) -> Self {
         let cut = random(locked(&self.faults).ops + 1);
-        let mut after = |device: &SimDevice| device.after_crash(lost, cut, random);
-        let devices = Self::with(after(&self.block), after(&self.wal), after(&self.kv));
-        Self { raw: self.raw.clone(), ..devices }
+        let contents = [&self.block, &self.wal, &self.kv].map(|device| device.after_crash(lost, cut, random));
+        let used = contents.iter().map(|content| (content.pages.len() * PAGE) as u64).sum();
+        let space = self.space.as_ref().map(|space| space.after_crash(used));
+        Self { raw: self.raw.clone(), ..Self::with(space, contents) }
     }
 
     /// Lets `n` more writes and syncs succeed, and then none; `None` ends the fault.

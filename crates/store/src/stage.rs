@@ -128,8 +128,8 @@ pub struct Stage<'a> {
     counts: Counts,
     /// Compressed extents of the current object of which some blocks were replaced, and their chunks.
     torn: Vec<(u64, Arc<Extent>)>,
-    /// The extent that was decompressed last.
-    unpacked: Option<(Arc<Extent>, Vec<u8>)>,
+    /// The extent that was decompressed last, with its data unless it is damaged: a disk may need seconds to refuse a read.
+    unpacked: Option<(Arc<Extent>, Option<Vec<u8>>)>,
     /// The current operation writes an object of the OSD itself, which is in no pool.
     is_for_osd: bool,
 }

@@ -12,6 +12,7 @@ use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
 use crate::pack::{Packed, PackedExtent};
 use crate::read::{Source, copy_piece};
 use crate::record::Piece;
+use crate::state::reserve;
 
 impl Stage<'_> {
     /// Stores what of a write is compressed, and the rest of the data before it. The caller writes `pieces`, and what
@@ -93,10 +94,10 @@ impl Stage<'_> {
                 let mut data = Vec::new();
                 self.stored(extent).and_then(|stored| extent.unpack(&stored, &mut data)).ok().map(|()| data)
             };
-            let data = (0..READ_TRIES).find_map(|_| read())?;
+            let data = (0..READ_TRIES).find_map(|_| read());
             self.unpacked = Some((extent.clone(), data));
         }
-        self.unpacked.as_ref().map(|(_, data)| data.as_slice())
+        self.unpacked.as_ref()?.1.as_deref()
     }
 
     fn stored(&self, extent: &Extent) -> std::result::Result<Vec<u8>, String> {
@@ -115,7 +116,7 @@ impl Stage<'_> {
 
     /// Stores the rest of an extent as plain blocks as soon as these take no more space than the extent, which is free
     /// then unless others have it. So an object that is overwritten piece by piece never takes more space than it would
-    /// without compression.
+    /// without compression, until the disk is almost full.
     pub(super) fn unpack_rests(&mut self, onode: &mut Onode) -> Result<()> {
         for (number, extent) in std::mem::take(&mut self.torn) {
             let chunk = if onode.chunked { &self.chunk_of(onode, number)?.0 } else { &onode.inline };
@@ -124,7 +125,8 @@ impl Stage<'_> {
                 _ => None,
             };
             let rest: Vec<(u64, u64)> = chunk.blocks_in(&extent).filter_map(place).collect();
-            let spare = self.shared.spare_blocks(self.state);
+            // Nobody has counted these blocks when the write was admitted, and a snapshot may keep the extent.
+            let spare = self.shared.spare_blocks(self.state).saturating_sub(reserve(self.shared.size) / BLOCK);
             if !rest.is_empty() && rest.len() as u64 <= extent.stored_blocks().min(spare) {
                 self.unpack_rest(onode, &extent, &rest)?;
             }

@@ -239,6 +239,32 @@ fn a_damaged_extent_damages_all_its_blocks_in_each_object_that_has_it() {
 }
 
 #[test]
+fn a_write_tries_an_unreadable_extent_only_a_few_times() {
+    let (disk, store) = new_store();
+    change(&store, vec![write(0, 0, &text(1, 64 << 10))]);
+    store.close().unwrap();
+    disk.block.make_page_unreadable(1);
+    let store = open(&disk).unwrap();
+    change(&store, vec![write(0, 0, &text(2, 15 * BLOCK))]);
+    assert!((1..=3).contains(&disk.block.failed_reads()), "{}", disk.block.failed_reads());
+}
+
+#[test]
+fn cutting_shared_extents_does_not_use_up_the_reserve() {
+    let (disk, store) = new_store();
+    let (mut n, data) = (0, text(1, MIB));
+    while store.statfs().available > 2 * MIB {
+        change(&store, vec![write(n, 0, &data), clone(n, n + 10_000)]);
+        n += 1;
+    }
+    for (n, extent) in (0..n).flat_map(|n| (0..16).map(move |extent| (n, extent))) {
+        change(&store, vec![TxOp::Zero { coll: pg(0), oid: object(n), off: extent * 16 * BLOCK, len: 14 * BLOCK }]);
+    }
+    change(&store, vec![write(n, 0, &text(2, 64 << 10))]);
+    assert_sound(&disk, store);
+}
+
+#[test]
 fn a_full_disk_takes_compressed_data_until_it_is_full_and_lets_it_go_again() {
     let (disk, store) = new_store();
     let (mut n, data) = (0, text(1, MIB));

@@ -106,3 +106,35 @@ fn removed_omaps_are_replayed_on_a_full_disk() {
         check(&disk);
     }
 }
+
+#[test]
+fn power_can_fail_while_their_space_is_given_back() {
+    const CRASHES: usize = 8;
+    let mut rng = Rng(2);
+    for removed in full_disks(16) {
+        remove_every_other_omap(&open(&removed));
+        let copy = || removed.crash(CrashLoss::None, &mut |_| 0);
+        // A step without transactions tidies.
+        let (steps, expected) = {
+            let disk = copy();
+            let (store, ops) = (open(&disk), disk.ops());
+            let expected = store.statfs().available + SIZE / 16;
+            store.commit_step().unwrap();
+            assert!(store.statfs().available > expected, "raw {}", disk.is_raw());
+            (disk.ops() - ops, expected)
+        };
+        for step in (0..steps).step_by(steps as usize / CRASHES) {
+            let disk = copy();
+            let store = open(&disk);
+            disk.fail_after(Some(step));
+            assert!(store.commit_step().is_err(), "step {step} of {steps}");
+            let disk = disk.crash(CrashLoss::Random, &mut |n| rng.below(n));
+            let store = open(&disk);
+            store.commit_step().unwrap();
+            assert!(store.statfs().available > expected, "step {step} of {steps}, raw {}", disk.is_raw());
+            assert_others_are_whole(&store);
+            store.close().unwrap();
+            check(&disk);
+        }
+    }
+}
