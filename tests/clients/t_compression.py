@@ -69,3 +69,12 @@ def an_image_in_a_compressed_pool_keeps_its_data_while_parts_are_overwritten(t):
     pages = range(0, len(data), 4096)
     kept = sum(now[i : i + 4096] == data[i : i + 4096] for i in pages)
     assert len(pages) * 3 // 4 <= kept < len(pages), '%d of %d pages are as before' % (kept, len(pages))
+
+
+@test
+def our_rbd_heeds_the_compression_hint_of_the_pool(t):
+    pool, data = t.pool(app='rbd'), text(4 * MIB // 64, 6)
+    t.clients.ceph('osd', 'pool', 'set', pool, 'compression_mode', 'passive')
+    t.clients.run('rbd', 'config', 'pool', 'set', pool, 'rbd_compression_hint', 'compressible')
+    t.clients.run(t.binary, 'rbd', '-p', pool, 'import', '-', 'image', data=data)
+    wait_for(t, pool, lambda used, under: under >= 3 * len(data) > used)

@@ -274,8 +274,8 @@ impl ObjectOp {
         Self { snap: SNAP_DIR, ..self }.plain(op::LIST_SNAPS, Bytes::new())
     }
 
-    pub fn set_alloc_hint(self, expected_object_size: u64, expected_write_size: u64) -> Self {
-        let args = OpArgs::AllocHint { expected_object_size, expected_write_size, flags: 0 };
+    pub fn set_alloc_hint(self, expected_object_size: u64, expected_write_size: u64, flags: u32) -> Self {
+        let args = OpArgs::AllocHint { expected_object_size, expected_write_size, flags };
         self.push(OsdOp::new(op::SETALLOCHINT, args, Bytes::new()))
     }
 

@@ -258,7 +258,7 @@ impl Image {
         }
         let size = state.header.layout.object_size();
         if matches!(change, Change::Write { .. }) {
-            op = op.set_alloc_hint(size, size);
+            op = op.set_alloc_hint(size, size, self.alloc_flags()?);
         }
         op = change.add_to(op, size, has_parent);
         match self.data.run(op) {

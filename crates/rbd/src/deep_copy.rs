@@ -189,7 +189,7 @@ impl DeepCopy {
         match writes {
             Some((data, ranges)) => {
                 let size = state.header.layout.object_size();
-                op = op.create(false).truncate(0).set_alloc_hint(size, size);
+                op = op.create(false).truncate(0).set_alloc_hint(size, size, target.alloc_flags()?);
                 let write = |op: ObjectOp, range: Range<usize>| op.write(range.start as u64, data.slice(range));
                 op = ranges.into_iter().fold(op, write);
             }

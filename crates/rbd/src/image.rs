@@ -5,7 +5,7 @@
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use cls::rbd::features;
 use denc::{ByteStr, to_bytes};
@@ -44,6 +44,8 @@ pub struct Image {
     pub(crate) guards: Vec<RwLock<()>>,
     /// `None` if the image is open only for reading.
     pub(crate) owner: Option<Owner>,
+    /// See [`Image::alloc_flags`].
+    pub(crate) alloc_flags: OnceLock<u32>,
 }
 
 /// Several objects share a lock.
@@ -84,6 +86,7 @@ impl Image {
             is_stale: AtomicBool::new(false),
             guards: (0..GUARDS).map(|_| RwLock::new(())).collect(),
             owner,
+            alloc_flags: OnceLock::new(),
         })
     }
 

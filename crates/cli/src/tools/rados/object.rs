@@ -82,7 +82,7 @@ pub(super) fn run(ctx: &mut Ctx, command: &str) -> Outcome {
                 text.parse().map_err(|_| Failure(format!("Invalid value for {what}: '{text}'"), 1))
             };
             let (object, write) = (size(ctx, 1, "expected-object-size")?, size(ctx, 2, "expected-write-size")?);
-            let op = ctx.object(&oid).set_alloc_hint(object, write);
+            let op = ctx.object(&oid).set_alloc_hint(object, write, 0);
             ctx.run(op, &format!("error setting alloc-hint {at}")).map(drop)
         }
         "listwatchers" => listwatchers(ctx, &oid, &at),
