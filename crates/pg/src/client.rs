@@ -315,7 +315,8 @@ impl Pg {
         match msg.body {
             // The client will repeat it.
             Body::MOSDOp(msg) if self.pg.backoffs.blocks(conn, &msg.hobj.head()) => (),
-            Body::MOSDOp(msg) => {
+            Body::MOSDOp(mut msg) => {
+                self.pg.drop_purged_snaps(&mut msg.snaps);
                 let reqid = msg.reqid(session.peer.name, tid);
                 match Access::of(&msg) {
                     Ok(access) => {

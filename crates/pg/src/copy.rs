@@ -96,6 +96,8 @@ pub(crate) struct PgCopy {
     pub backoffs: Backoffs,
     pub reads: Reads,
     pub snap_map: SnapMap,
+    /// Some of the snapshots that have left the map's queue since the PG was loaded.
+    pub recently_purged: types::IntervalSet,
     /// Pieces of objects that are being read, to be sent.
     pub pieces: BTreeMap<Token, Piece>,
     /// Objects that are being put together in the temp collection, and how far each is.
@@ -144,6 +146,7 @@ impl PgCopy {
             backoffs: Backoffs::default(),
             reads: Reads::default(),
             snap_map: SnapMap::default(),
+            recently_purged: types::IntervalSet::new(),
             pieces: BTreeMap::new(),
             temp_objects: BTreeMap::new(),
             scrub_request: None,

@@ -27,6 +27,7 @@ impl Pg {
             return children;
         }
         self.pg.note_full(&last);
+        self.pg.note_purged_snaps();
         let next = UpActing::of(&self.pg.map, self.pg.id.pgid);
         if is_new_interval(&self.pg.ua, &next, &last, &self.pg.map, self.pg.id.pgid) {
             self.start_interval(env, &last, next);

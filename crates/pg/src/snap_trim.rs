@@ -36,6 +36,8 @@ const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How many snapshots without clones are purged in one step, after one that is trimmed.
 const EMPTY_SNAPS_MAX: usize = 100;
+/// How many ranges of purged snapshots a PG remembers.
+const RECENTLY_PURGED_MAX: usize = 64;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 enum State {
@@ -141,12 +143,24 @@ impl PgCopy {
         snap_map::next_to_trim(env.store, pgid, pgid.split_bits(self.pool.pg_num), snap, max, last)
     }
 
-    /// Writes ignore the snapshots in the map's queue. Those that leave it must not get a clone from an older write:
-    /// nobody would trim it.
-    fn forget_snaps_of_waiting_ops(&mut self, purged: &IntervalSet) {
+    /// Writes ignore the snapshots in the map's queue. Those that leave it must not get a clone from an older write,
+    /// or from a client that has not learned of their removal yet: nobody would trim it.
+    pub(crate) fn note_purged_snaps(&mut self) {
+        let Some(purged) = self.map.new_purged_snaps.get(&self.id.pgid.pool) else { return };
         for op in self.waiting.iter_mut().chain(self.reads.ops_mut()) {
             op.msg.snaps.retain(|snap| !purged.contains(*snap));
         }
+        // The newest snapshots stay, and those that were purged just now.
+        let excess = self.recently_purged.iter().rev().nth(RECENTLY_PURGED_MAX);
+        if let Some((first, len)) = excess {
+            self.recently_purged.erase(0, first + len);
+        }
+        self.recently_purged.union_of(purged);
+    }
+
+    /// Removes from the snapshots of a new write those that [`Self::note_purged_snaps`] has seen.
+    pub(crate) fn drop_purged_snaps(&self, snaps: &mut Vec<SnapId>) {
+        snaps.retain(|snap| !self.recently_purged.contains(*snap));
     }
 }
 
@@ -173,7 +187,6 @@ impl Primary {
             pg.stat_changed(env);
         }
         let Some(purged) = map.new_purged_snaps.get(&pool) else { return };
-        pg.forget_snaps_of_waiting_ops(purged);
         pg.info.purged_snaps.subtract(purged);
         // Another primary of this PG may have trimmed them.
         self.trim.queue.subtract(purged);

@@ -77,16 +77,20 @@ impl Exec<'_, '_> {
     /// which must come first in the transaction.
     pub fn make_writeable(&mut self) -> Option<(TxnHead, LogEntry, ObjectContext)> {
         self.account_flags();
-        let existed = self.before.exists && !self.before.oi.is_whiteout();
-        let newer = self.snapc.snaps.first().is_some_and(|s| *s > self.snapset.seq);
         let forgotten = !self.is_visible() && injected_bugs::has(Bug::SkippedClone);
-        let cloned = (existed && newer && !forgotten).then(|| self.clone_head());
+        let cloned = (self.needs_clone() && !forgotten).then(|| self.clone_head());
         self.account_overlap();
         if self.snapc.seq > self.snapset.seq {
             self.snapset.seq = self.snapc.seq;
             self.snapset.snaps.clear();
         }
         cloned
+    }
+
+    /// Whether this is the first write to the object after a snapshot.
+    pub fn needs_clone(&self) -> bool {
+        let existed = self.before.exists && !self.before.oi.is_whiteout();
+        existed && self.snapc.snaps.first().is_some_and(|s| *s > self.snapset.seq)
     }
 
     /// Updates the dirty flag, which every write sets, and the statistics that depend on flags.

@@ -192,6 +192,7 @@ impl<'a, 'e> Exec<'a, 'e> {
         if self.modify {
             self.check_request_bytes()?;
             self.check_attrs_bytes()?;
+            self.check_cloned_omap()?;
         }
         Ok(result)
     }

@@ -20,6 +20,10 @@ pub const ATTRS_BYTES_MAX: u64 = 100 << 20;
 pub const OMAP_KEY_MAX: usize = 1 << 20;
 /// What an operation of a transaction takes besides its data, in memory and in messages, roughly.
 const OP_BYTES: u64 = 512;
+/// An omap that is copied for a snapshot may be this many times as large as a request. A record has less than 4 GiB.
+const CLONED_OMAP_FACTOR: u64 = 4;
+/// What an entry of an omap takes in that record besides its key and value, roughly.
+const ROW_BYTES: u64 = 32;
 
 /// The encoded size of keys and values.
 pub(crate) fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a ByteStr, &'a Bytes)>) -> u64 {
@@ -50,6 +54,27 @@ impl Exec<'_, '_> {
             key.len() <= OMAP_KEY_MAX && value.len() as u64 <= self.env.cfg.attrs_bytes_max
         };
         if entries.iter().all(fits) { Ok(()) } else { Err(EFBIG.into()) }
+    }
+
+    /// Checks that the store can copy the omap for a snapshot, which it does in a single record of its log.
+    pub fn check_cloned_omap(&self) -> Step {
+        if !self.before.oi.is_omap() || !self.needs_clone() {
+            return Ok(());
+        }
+        const PAGE: usize = 64;
+        let (mut after, mut bytes) = (None::<ByteStr>, 0);
+        loop {
+            let page = self.env.store.omap_range(self.coll(), &self.goid, after.as_ref().map(ByteStr::as_bytes), PAGE);
+            let (rows, has_more) = page.map_err(|e| self.damaged(e))?;
+            bytes += rows.iter().map(|(key, value)| ROW_BYTES + (key.len() + value.len()) as u64).sum::<u64>();
+            if bytes > CLONED_OMAP_FACTOR * self.env.cfg.request_bytes_max {
+                return Err(EFBIG.into());
+            }
+            if !has_more {
+                return Ok(());
+            }
+            after = rows.last().map(|(key, _)| key.clone());
+        }
     }
 
     /// Checks the size that attributes and omap header have after a vector that sets any.

@@ -199,6 +199,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         ["mksnap"] => return Some(c.make_snap().to_string()),
         ["rmsnap", snap] => c.remove_snap(num(snap) as u64),
+        // The client does not learn of it.
+        ["rmsnap", snap, "elsewhere"] => {
+            let known = c.snaps.clone();
+            c.remove_snap(num(snap) as u64);
+            c.snaps = known;
+        }
         ["prune"] => c.prune_snaps(),
         ["snapq"] => return Some(c.snap_queue()),
         ["family", name, "on", osd] => return Some(c.family(num(osd), name)),

@@ -107,3 +107,20 @@ fn an_omap_entry_that_recovery_could_not_send_is_refused() {
         |key, value| r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&"k".repeat(key), &"v".repeat(value))]))]);
     assert_eq!([set(1 << 20, 3000), set((1 << 20) + 1, 1), set(1, 3001)], [0, -EFBIG, -EFBIG]);
 }
+
+#[test]
+fn an_omap_that_is_too_large_to_be_copied_takes_no_write_that_needs_a_clone() {
+    let mut r = Rig::new();
+    r.cfg.request_bytes_max = 4096;
+    let set = |r: &mut Rig, n: u32| {
+        let entries = pairs(&[(&format!("{n:03}"), &"v".repeat(100))]);
+        r.run("o", vec![encoded(op::OMAPSETVALS, &entries)])
+    };
+    assert!((0..100).all(|n| set(&mut r, n) == 0));
+    (r.msg.snap_seq, r.msg.snaps) = (3, vec![3]);
+    assert!((100..200).all(|n| set(&mut r, n) == 0));
+    (r.msg.snap_seq, r.msg.snaps) = (4, vec![4, 3]);
+    assert_eq!(set(&mut r, 200), -EFBIG);
+    r.msg.snaps = vec![3];
+    assert_eq!(set(&mut r, 200), 0, "the snapshot has been removed");
+}
