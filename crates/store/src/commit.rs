@@ -332,6 +332,8 @@ impl Committer {
         let mark = locked(&self.wal).mark_after(overlay.last_txn, overlay.next_id);
         let base = self.shared.read_state().layers.base.clone();
         base.apply(&overlay, mark).map_err(|e| self.fail("a checkpoint failed", e))?;
+        // Before the overlay is gone: a full log without a frozen overlay would be a failure.
+        locked(&self.wal).trim(mark);
         {
             let mut state = self.shared.write_state();
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
@@ -347,7 +349,6 @@ impl Committer {
                 state.check_slowly();
             }
         }
-        locked(&self.wal).trim(mark);
         self.notify_progress();
         Ok(true)
     }
@@ -495,7 +496,9 @@ impl Committer {
             if let Some(why) = self.shared.failed.get() {
                 return Err(why.clone());
             }
-            if self.checkpoints_lag() || self.log_would_grow(batch) && self.can_checkpoint() {
+            // Asked first: if a checkpoint ended in between, the log would go round without `log_would_grow` having seen it.
+            let can_checkpoint = self.can_checkpoint();
+            if self.checkpoints_lag() || self.log_would_grow(batch) && (can_checkpoint || self.can_checkpoint()) {
                 self.wait_for_progress(seen);
                 continue;
             }

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::aligned::{ALIGN, AlignedBuf, is_aligned};
 use crate::alloc::Run;
+use crate::cache_guard::CacheGuard;
 use crate::raw::{DeviceError, Segments, disk};
 use crate::superblock::Superblock;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
@@ -225,6 +226,7 @@ pub struct FileDevice {
     len: AtomicU64,
     /// For a device, and for a file that serves as one: its length is fixed.
     disk: Option<disk::Kind>,
+    guard: CacheGuard,
     name: String,
 }
 
@@ -283,6 +285,7 @@ impl FileDevice {
             missed: false.into(),
             len: len.into(),
             disk,
+            guard: CacheGuard::default(),
             name,
         }
     }
@@ -324,11 +327,24 @@ impl FileDevice {
         self.buffers.lock().unwrap_or_else(|p| p.into_inner())
     }
 
+    fn guarded(
+        &self,
+        off: u64,
+        data: &[u8],
+        is_direct: bool,
+        write: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        match self.disk {
+            Some(disk::Kind::Block) => self.guard.write(off, data.len(), is_direct, write),
+            _ => write(),
+        }
+    }
+
     /// Writes with direct I/O; `false` if the file system refuses.
     fn try_direct(&self, file: &File, off: u64, data: &[u8]) -> io::Result<bool> {
         #[cfg(test)]
         others::write()?;
-        match file.write_all_at(data, off) {
+        match self.guarded(off, data, true, || file.write_all_at(data, off)) {
             Ok(()) => Ok(true),
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
                 if !self.refused.swap(true, Ordering::Relaxed) {
@@ -355,7 +371,7 @@ impl BlockDevice for FileDevice {
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         #[cfg(test)]
         others::write()?;
-        self.file.write_all_at(data, off)?;
+        self.guarded(off, data, false, || self.file.write_all_at(data, off))?;
         self.len.fetch_max(off + data.len() as u64, Ordering::Relaxed);
         Ok(())
     }
@@ -400,7 +416,7 @@ impl BlockDevice for FileDevice {
         match &self.direct {
             // Only on a device does such a write flush what was written before it.
             Some(file) if aligned && self.disk == Some(disk::Kind::Block) && !self.refused.load(Ordering::Relaxed) => {
-                disk::write_through(file, off, data).map(|()| true)
+                self.guarded(off, data, true, || disk::write_through(file, off, data)).map(|()| true)
             }
             _ => self.write_direct_at(off, data).map(|()| false),
         }

@@ -238,11 +238,7 @@ impl Shared {
     fn read_run(&self, first: Phys, blocks: usize, from: Source, out: &mut Vec<u8>) -> Result<(), String> {
         let (start, len) = (out.len(), blocks * BLOCK as usize);
         let waiting = pending_in(&self.lock_pending(), first, first + blocks as u64);
-        if let [piece] = &waiting[..]
-            && piece.phys <= first
-            && piece.phys + piece.blocks >= first + blocks as u64
-        {
-            append_piece(piece, first, len, out);
+        if append_if_covered(&waiting, first, blocks, out) {
             return Ok(());
         }
         let device = &self.devices.block;
@@ -353,10 +349,27 @@ impl Shared {
 
     /// As [`Self::read_run`]; `None` if that would have to wait for the disk, or fails.
     fn try_read_run(&self, first: Phys, blocks: usize, out: &mut Vec<u8>) -> Option<()> {
-        if self.is_pending(first, first + blocks as u64) {
-            return self.read_run(first, blocks, Source::Anywhere, out).ok();
+        let (start, waiting) = (out.len(), pending_in(&self.lock_pending(), first, first + blocks as u64));
+        if !append_if_covered(&waiting, first, blocks, out) {
+            let read = self.devices.block.try_read_onto(first * BLOCK, blocks * BLOCK as usize, out);
+            read.ok()?.then_some(())?;
+            waiting.iter().for_each(|piece| copy_piece(piece, first, &mut out[start..]));
         }
-        let read = self.devices.block.try_read_onto(first * BLOCK, blocks * BLOCK as usize, out);
-        read.ok()?.then_some(())
+        Some(())
     }
+}
+
+/// Appends contiguous blocks to `out` if these pieces have all of them, and returns whether they do.
+fn append_if_covered(pieces: &[Piece], first: Phys, blocks: usize, out: &mut Vec<u8>) -> bool {
+    let (end, start, len) = (first + blocks as u64, out.len(), blocks * BLOCK as usize);
+    let covered: u64 = pieces.iter().map(|p| (p.phys + p.blocks).min(end) - p.phys.max(first)).sum();
+    match pieces {
+        _ if covered < blocks as u64 => return false,
+        [piece] => append_piece(piece, first, len, out),
+        _ => {
+            out.resize(start + len, 0);
+            pieces.iter().for_each(|piece| copy_piece(piece, first, &mut out[start..]));
+        }
+    }
+    true
 }

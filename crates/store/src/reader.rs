@@ -13,7 +13,7 @@ use crate::key;
 use crate::kv::Table;
 use crate::onode::{BLOCK, Onode};
 use crate::read::Source;
-use crate::state::Shared;
+use crate::state::{Shared, State};
 use crate::store::Store;
 
 /// Reads from a store; cheap to clone, usable from any thread.
@@ -37,9 +37,13 @@ impl Reader {
     }
 
     fn onode(&self, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
-        let state = self.shared.read_state();
+        self.onode_in(&self.shared.read_state(), coll, oid)
+    }
+
+    /// For callers that go on to read its rows, which must be of the same state.
+    fn onode_in(&self, state: &State, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
         let Some(key) = state.key_in(coll, oid) else { return Ok(None) };
-        self.shared.onode(&state, &key).map_err(|e| self.shared.io_error(coll, oid, 0, e))
+        self.shared.onode(state, &key).map_err(|e| self.shared.io_error(coll, oid, 0, e))
     }
 }
 
@@ -73,9 +77,9 @@ impl ObjectRead for Reader {
     }
 
     fn extents(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Vec<(u64, u64)>, ReadError> {
-        let Some(onode) = self.onode(coll, oid)? else { return Ok(Vec::new()) };
-        let end = off.saturating_add(len).min(onode.size);
         let state = self.shared.read_state();
+        let Some(onode) = self.onode_in(&state, coll, oid)? else { return Ok(Vec::new()) };
+        let end = off.saturating_add(len).min(onode.size);
         let mut chunk = None;
         let mut out: Vec<(u64, u64)> = Vec::new();
         let mut at = off;
@@ -113,8 +117,10 @@ impl ObjectRead for Reader {
         keys: &[ByteStr],
     ) -> Result<SortedMap<ByteStr, Bytes>, ReadError> {
         let mut out = SortedMap::new();
-        let Some(id) = self.onode(coll, oid)?.map(|o| o.omap_id).filter(|id| *id != 0) else { return Ok(out) };
         let state = self.shared.read_state();
+        let Some(id) = self.onode_in(&state, coll, oid)?.map(|o| o.omap_id).filter(|id| *id != 0) else {
+            return Ok(out);
+        };
         for k in keys {
             let found = state.layers.get(Table::Omap, &key::numbered(id, k.as_bytes()));
             if let Some(value) = found.map_err(|e| self.shared.io_error(coll, oid, 0, e))? {
@@ -133,12 +139,14 @@ impl ObjectRead for Reader {
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError> {
         let mut page = Vec::new();
         let mut more = false;
-        let Some(id) = self.onode(coll, oid)?.map(|o| o.omap_id).filter(|id| *id != 0) else { return Ok((page, more)) };
+        let state = self.shared.read_state();
+        let Some(id) = self.onode_in(&state, coll, oid)?.map(|o| o.omap_id).filter(|id| *id != 0) else {
+            return Ok((page, more));
+        };
         let mut from = key::numbered(id, after.unwrap_or_default());
         if after.is_some() {
             from.push(0);
         }
-        let state = self.shared.read_state();
         let scanned = state.layers.scan(None, Table::Omap, &from, &key::numbered(id + 1, &[]), &mut |k, v| {
             more = page.len() >= max;
             if more {

@@ -272,3 +272,14 @@ fn a_full_disk_refuses_writes_lets_deletes_through_and_takes_writes_again() {
     store.commit_step().unwrap();
     assert_eq!(store.read(COLL, &object(1), 5, 1).unwrap().unwrap(), &[2][..]);
 }
+
+#[test]
+fn data_that_is_still_in_memory_is_read_without_the_disk() {
+    let disk = disk_with(0);
+    let store = open(&disk).unwrap();
+    let block =
+        |i: u64| TxOp::Write { coll: COLL, oid: object(0), off: i * 4096, data: vec![7; 4096].into(), fadvise: 0 };
+    store.submit(0, &Transaction { ops: vec![block(0), block(1)] }).unwrap();
+    disk.block.fail_reads(u32::MAX);
+    assert_eq!(store.read(COLL, &object(0), 0, 8192).unwrap().unwrap(), vec![7; 8192]);
+}
