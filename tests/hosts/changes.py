@@ -41,9 +41,11 @@ def a_disk_moves_to_another_host(d: Deployment) -> None:
 def a_replaced_disk_does_not_come_back(d: Deployment) -> None:
     """Its data is outdated, so it must not replace the current one. A new file system may replace one in the same place."""
     host = d.hosts[0]
-    before, old = set(d.osds(host)), d.disk(host, "/dev/sdk")
+    before, old = set(d.osds(host)), d.disk(host, "/dev/sdn")
     host.spirula("disk", "add", old)
     [osd] = set(d.osds(host)) - before
+    # Such a weight stays, however large the folder's file system is.
+    d.client.ok("ceph", "osd", "crush", "reweight", f"osd.{osd}", "0.002")
     d.wait_clean()
     host.ok("mkdir", "-p", "/mnt/folder")
     host.spirula("disk", "replace", f"osd.{osd}", "/mnt/folder")

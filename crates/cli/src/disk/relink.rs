@@ -33,7 +33,8 @@ fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) 
         if !are_lost && !link.is_symlink() || is_its(&link, role) {
             continue;
         }
-        let found: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
+        let all: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
+        let found: Vec<&PathBuf> = all.iter().filter(|device| !scan::is_part_of_any(device, &all)).collect();
         match &found[..] {
             [] => {}
             [device] => {

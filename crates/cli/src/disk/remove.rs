@@ -59,6 +59,12 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         return Ok(());
     }
     let place = fs::canonicalize(&data).unwrap_or_else(|_| data.clone());
+    if check_store(dir, &daemon).is_err() {
+        detach(dir, &daemon)?;
+        say!("removed {osd}");
+        say!("{} was not erased: it holds the store of another daemon", place.display());
+        return Ok(());
+    }
     // The identity goes last: until then, the command can be repeated.
     for file in FILES.map(|file| place.join(file)) {
         let removed = if file.is_dir() { fs::remove_dir_all(&file) } else { fs::remove_file(&file) };
@@ -74,9 +80,13 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     Ok(())
 }
 
-/// Refuses an OSD whose folder has the store of another one, which would be deleted: file systems may have been mounted in the
-/// wrong places.
+/// Refuses an OSD whose own folder has the store of another one, which would be deleted with it.
 pub(super) fn check_folder(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
+    if dir.data(osd).is_symlink() { Ok(()) } else { check_store(dir, osd) }
+}
+
+/// Checks that the store in an OSD's folder is not another one's: file systems may have been mounted in other places.
+fn check_store(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
     match Superblock::read(&dir.data(osd).join("store")) {
         Ok(superblock) => osd_folder::check_owner(dir, osd, &superblock),
         Err(_) => Ok(()),
@@ -86,6 +96,7 @@ pub(super) fn check_folder(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
 /// The UUID of an OSD of this host, even if its disk is dead.
 fn uuid_of(dir: &ClusterDir, osd: i32) -> Option<Uuid> {
     let written = || fs::read_to_string(dir.data(&Daemon::Osd(osd)).join("uuid")).ok()?.trim().parse().ok();
+    check_store(dir, &Daemon::Osd(osd)).ok()?;
     osd_folder::uuid(dir, osd).ok().or_else(written)
 }
 

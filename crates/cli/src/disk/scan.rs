@@ -65,6 +65,12 @@ pub fn devices() -> Vec<PathBuf> {
     all.iter().filter(|name| !is_unusable(name)).map(|name| Path::new("/dev").join(name)).collect()
 }
 
+/// Whether one of `others` is built on a device, as a multipath device is on each path to its disk.
+pub fn is_part_of_any(device: &Path, others: &[PathBuf]) -> bool {
+    let holders = Path::new("/sys/class/block").join(device.file_name().unwrap_or_default()).join("holders");
+    names(&holders).iter().any(|holder| others.contains(&Path::new("/dev").join(holder)))
+}
+
 /// Whether there is nothing known on a device, although an OSD's folder may link to its name.
 pub fn is_blank(device: &Path) -> bool {
     matches!(store::contents(device), Ok(Contents::Nothing | Contents::DataAtEnd | Contents::Unknown(_)))
