@@ -238,7 +238,7 @@ impl Tasks {
 
     /// An open or recently finished task that does the same.
     pub fn find(&self, refs: &Refs) -> Option<&Task> {
-        self.open.values().rev().chain(self.done.iter().rev()).find(|task| task.refs.matches(refs))
+        self.open.values().rev().chain(self.done.iter().rev()).find(|task| !task.canceled && task.refs.matches(refs))
     }
 
     pub fn by_id(&mut self, id: &str) -> Option<&mut Task> {

@@ -414,18 +414,14 @@ impl Worker {
             return;
         }
         let now = clock::now();
-        let is_canceled = locked(&self.tasks).open.get(&sequence).is_none_or(|task| task.canceled);
-        if let Err(errno) = result
-            && !task.refs.action.is_hopeless(errno)
-            && !is_canceled
-        {
-            let why = Failure::rbd(errno, task.refs.action.failure()).text;
-            tracing::info!("{}: {why}", task.message);
-            if let Some(task) = locked(&self.tasks).open.get_mut(&sequence) {
-                task.end_attempt(now, Some(why));
+        let is_canceled = match (locked(&self.tasks).open.get_mut(&sequence).filter(|task| !task.canceled), result) {
+            (Some(task), Err(errno)) if !task.refs.action.is_hopeless(errno) => {
+                let why = Failure::rbd(errno, task.refs.action.failure()).text;
+                tracing::info!("{}: {why}", task.message);
+                return task.end_attempt(now, Some(why));
             }
-            return;
-        }
+            (open, _) => open.is_none(),
+        };
         if let Err(errno) = self.remove_stored(&task) {
             tracing::warn!(
                 "{}: finished, but the task cannot be removed: {}",

@@ -178,9 +178,36 @@ pub(super) fn run(ctx: &mut Ctx) -> Result<()> {
     Ok(())
 }
 
+/// How many requests of a connection have been read, and how many answered.
+#[derive(Default)]
+struct Counts {
+    requests: AtomicU64,
+    replies: AtomicU64,
+}
+
+/// A connection that is being served.
+struct Open {
+    stream: Box<dyn Connection>,
+    counts: Arc<Counts>,
+}
+
+impl Open {
+    /// Returns a test for whether the client may have been gone by now.
+    fn watch(&self, is_tcp: bool) -> impl Fn(&Self) -> bool + use<> {
+        let replies = self.counts.replies.load(Ordering::SeqCst);
+        let unanswered = self.counts.requests.load(Ordering::SeqCst) - replies;
+        // While nothing is read, the end of a TCP connection waits behind its data. The next reply reveals it.
+        let is_unknown = is_tcp && unanswered > 2 * CONCURRENT_MAX as u64;
+        move |open| {
+            is_unknown && open.counts.replies.load(Ordering::SeqCst) == replies
+                || socket::has_hung_up(open.stream.as_fd())
+        }
+    }
+}
+
 fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::Result<()> {
     // To be closed with the server.
-    let open: Mutex<BTreeMap<u64, Box<dyn Connection>>> = Mutex::new(BTreeMap::new());
+    let open: Mutex<BTreeMap<u64, Open>> = Mutex::new(BTreeMap::new());
     let connections = || open.lock().unwrap_or_else(PoisonError::into_inner);
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
@@ -192,17 +219,18 @@ fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::R
                 Ok(Some(stream)) => {
                     let n = next.fetch_add(1, Ordering::Relaxed);
                     let Ok(copy) = stream.try_clone() else { continue };
-                    let lost: Vec<u64> =
-                        connections().iter().filter(|(_, c)| socket::has_hung_up(c.as_fd())).map(|(n, _)| *n).collect();
-                    connections().insert(n, copy);
+                    let is_tcp = matches!(listener, Listener::Tcp(_));
+                    let others: Vec<_> = connections().iter().map(|(n, open)| (*n, open.watch(is_tcp))).collect();
+                    let counts = Arc::new(Counts::default());
+                    connections().insert(n, Open { stream: copy, counts: counts.clone() });
                     let wait_for_lost = move || {
-                        while lost.iter().any(|n| connections().contains_key(n)) {
+                        while others.iter().any(|(n, may_be_lost)| connections().get(n).is_some_and(may_be_lost)) {
                             std::thread::sleep(POLL / 10);
                         }
                     };
                     scope.spawn(move || {
                         // An error of one connection does not stop the server.
-                        if let Err(e) = serve_connection(stream, image, export, wait_for_lost) {
+                        if let Err(e) = serve_connection(stream, image, export, &counts, wait_for_lost) {
                             crate::complain!("connection closed: {e}");
                         }
                         connections().remove(&n);
@@ -214,12 +242,12 @@ fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::R
             }
         };
         // No further requests are read; those already read are answered.
-        connections().values().for_each(|c| c.shutdown(Shutdown::Read));
+        connections().values().for_each(|open| open.stream.shutdown(Shutdown::Read));
         let deadline = Instant::now() + GRACE;
         while !connections().is_empty() && Instant::now() < deadline {
             std::thread::sleep(POLL / 10);
         }
-        connections().values().for_each(|c| c.shutdown(Shutdown::Both));
+        connections().values().for_each(|open| open.stream.shutdown(Shutdown::Both));
         ended
     })
 }
@@ -228,6 +256,7 @@ fn serve_connection(
     mut stream: Box<dyn Connection>,
     image: &Image,
     export: &Export,
+    counts: &Counts,
     before_requests: impl FnOnce(),
 ) -> std::io::Result<()> {
     let Some(agreed) = nbd::negotiate(&mut stream, export)? else { return Ok(()) };
@@ -237,7 +266,7 @@ fn serve_connection(
     let queue = Mutex::new(queue);
     std::thread::scope(|scope| {
         for _ in 0..CONCURRENT_MAX {
-            scope.spawn(|| work(&queue, &answers, image, agreed));
+            scope.spawn(|| work(&queue, &answers, counts, image, agreed));
         }
         // Ends the workers when it is dropped, once they have emptied the queue.
         let requests = requests;
@@ -247,6 +276,7 @@ fn serve_connection(
             match nbd::read_request(&mut stream, export)? {
                 None | Some(Request { command: Command::Disconnect, .. }) => return Ok(()),
                 Some(request) => {
+                    counts.requests.fetch_add(1, Ordering::SeqCst);
                     if requests.send(request).is_err() {
                         return Ok(());
                     }
@@ -257,7 +287,13 @@ fn serve_connection(
     })
 }
 
-fn work(queue: &Mutex<Receiver<Request>>, answers: &Mutex<Box<dyn Connection>>, image: &Image, agreed: Negotiated) {
+fn work(
+    queue: &Mutex<Receiver<Request>>,
+    answers: &Mutex<Box<dyn Connection>>,
+    counts: &Counts,
+    image: &Image,
+    agreed: Negotiated,
+) {
     loop {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(request) = next else { return };
@@ -276,6 +312,7 @@ fn work(queue: &Mutex<Receiver<Request>>, answers: &Mutex<Box<dyn Connection>>, 
         let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
         // The reading thread notices a closed connection.
         let _ = answers.write_all(&head).and_then(|()| answers.write_all(&data));
+        counts.replies.fetch_add(1, Ordering::SeqCst);
     }
 }
 
@@ -334,5 +371,17 @@ mod tests {
         drop(listener);
         assert!(!socket.exists());
         let _ = std::fs::remove_dir_all(&folder);
+    }
+
+    #[test]
+    fn a_tcp_connection_that_is_not_read_counts_as_lost_until_its_next_reply() {
+        let (ours, _theirs) = UnixStream::pair().expect("sockets");
+        let open = Open { stream: Box::new(ours), counts: Arc::default() };
+        assert!(!open.watch(true)(&open));
+        open.counts.requests.store(33, Ordering::SeqCst);
+        let may_be_lost = open.watch(true);
+        assert!(may_be_lost(&open) && !open.watch(false)(&open));
+        open.counts.replies.store(1, Ordering::SeqCst);
+        assert!(!may_be_lost(&open));
     }
 }
