@@ -59,6 +59,8 @@ pub struct Migration {
     pub phase: Phase,
     /// `34% complete`
     pub progress: String,
+    /// The snapshots that only the target has.
+    pub new_snaps: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -75,12 +77,19 @@ pub struct ImageFacts {
     /// `pool/group`
     pub group: Option<String>,
     pub migration: Option<Migration>,
+    /// The image is being migrated, but `migration` cannot say from where.
+    pub has_other_migration: bool,
+    /// Those clones that are in the trash. Their names end with their IDs.
+    pub clones_in_trash: Vec<String>,
+    /// The feature `exclusive-lock`. Without it, locks hinder nobody.
+    pub needs_lock: bool,
 }
 
 pub fn explain_image(image: &ImageFacts) -> Report {
     let locks = image.locks.iter().map(|lock| locked(image, lock));
     let obstacles = [migrating(image), in_use(image), snapshots(image), removed_snapshots(image), in_group(image)];
-    let is_removable = obstacles.iter().all(Option::is_none);
+    let is_locked = image.needs_lock && image.locks.iter().any(|lock| lock.is_manual);
+    let is_removable = !is_locked && obstacles.iter().all(Option::is_none);
     let findings: Vec<Finding> = locks.chain(obstacles.into_iter().flatten()).collect();
     let (size, snaps) = (words::bytes(image.size), words::count(image.snaps.len() as u64, "snapshot"));
     let open = match image.watchers.len() {
@@ -110,11 +119,17 @@ fn locked(image: &ImageFacts, lock: &Lock) -> Finding {
             Some(_) => Safety::No("that client has the image open".into()),
             None => Safety::Unknown("whoever took the lock may still rely on it".into()),
         };
+        let (severity, io) = match image.needs_lock {
+            true => (Severity::IoBlocked, "others can read, but their writes fail (Read-only file system)"),
+            false => {
+                (Severity::Note, "not affected; without the feature exclusive-lock, others can write all the same")
+            }
+        };
         return Finding {
-            io: "others can read, but their writes fail (Read-only file system)".into(),
+            io: io.into(),
             waiting: Waiting::no("will not help: such a lock does not expire"),
             advice: vec![break_lock(safe)],
-            ..finding("image_locked_by_hand", Severity::IoBlocked, sentence)
+            ..finding("image_locked_by_hand", severity, sentence)
         };
     }
     match holder {
@@ -150,7 +165,10 @@ fn locked(image: &ImageFacts, lock: &Lock) -> Finding {
 }
 
 fn migrating(image: &ImageFacts) -> Option<Finding> {
-    let Migration { source, target, phase, progress } = image.migration.as_ref()?;
+    let Some(Migration { source, target, phase, progress, new_snaps }) = &image.migration else {
+        let sentence = format!("The image is being migrated: `rbd status {}` says from where.", quoted(&image.name));
+        return image.has_other_migration.then(|| finding("image_migrating", Severity::Note, sentence));
+    };
     let advise = |command: String, does: &'static str, safe: Safety| Advice::new(Command::manual(command), does, safe);
     let copy = || {
         let safe = Safety::Yes("clients can use the image meanwhile".into());
@@ -163,7 +181,10 @@ fn migrating(image: &ImageFacts) -> Option<Finding> {
     let abort = || {
         let does = "copies later writes back to the source, restores it, and removes the target";
         let safe = match image.watchers.len() {
-            0 => Safety::Yes("no data is lost".into()),
+            0 if new_snaps.is_empty() => Safety::Yes("no data is lost".into()),
+            0 => {
+                Safety::No(format!("it deletes the snapshots taken since it began: {}", words::list(new_snaps)).into())
+            }
             _ => Safety::No("clients have the image open; close it there first".into()),
         };
         advise(format!("ceph rbd task add migration abort {}", quoted(target)), does, safe)
@@ -208,7 +229,12 @@ fn in_use(image: &ImageFacts) -> Option<Finding> {
 }
 
 /// By the manager: if Ceph's own `rbd flatten` is killed and run again, it can leave out an object.
-fn flatten(clone: &str) -> Advice {
+fn flatten(image: &ImageFacts, clone: &str) -> Advice {
+    if image.clones_in_trash.iter().any(|trashed| trashed == clone) {
+        let (does, safe) = ("removes a clone that is in the trash", Safety::No("it deletes data".into()));
+        return Advice::new(Command::manual(format!("rbd trash rm {}", quoted(clone))), does, safe)
+            .with_risk("to keep the clone, use `rbd trash restore` instead, and flatten it");
+    }
     let does = "copies the data that the clone shares with this image, which makes it independent";
     let safe = Safety::Yes("the clone stays usable".into());
     Advice::new(Command::manual(format!("ceph rbd task add flatten {}", quoted(clone))), does, safe)
@@ -219,7 +245,7 @@ fn removed_snapshots(image: &ImageFacts) -> Option<Finding> {
     let clones = Some(&image.clones_of_removed).filter(|clones| !clones.is_empty())?;
     let (names, have) = (words::list(clones), words::has(clones.len()));
     let sentence = format!("{names} {have} data in removed snapshots of the image, so it cannot be removed.");
-    let advice = clones.iter().take(COMMANDS_MAX).map(|clone| flatten(clone)).collect();
+    let advice = clones.iter().take(COMMANDS_MAX).map(|clone| flatten(image, clone)).collect();
     Some(Finding { advice, ..finding("image_clones", Severity::Note, sentence) })
 }
 
@@ -243,7 +269,7 @@ fn snapshots(image: &ImageFacts) -> Option<Finding> {
             Command::manual(format!("rbd snap unprotect {}", quoted(&format!("{}@{}", image.name, snap.name))));
         Advice::new(command, "allows the snapshot to be removed", Safety::Yes("it removes nothing".into()))
     };
-    let mut advice: Vec<Advice> = clones.iter().take(COMMANDS_MAX).map(|clone| flatten(clone)).collect();
+    let mut advice: Vec<Advice> = clones.iter().take(COMMANDS_MAX).map(|clone| flatten(image, clone)).collect();
     if clones.is_empty() {
         advice.extend(image.snaps.iter().filter(|snap| snap.protected).take(COMMANDS_MAX).map(unprotect));
         let (command, does) = match &image.snaps[..] {
@@ -267,7 +293,7 @@ mod tests {
     use super::*;
 
     fn image() -> ImageFacts {
-        ImageFacts { name: "rbd/disk".to_owned(), size: 1 << 30, ..ImageFacts::default() }
+        ImageFacts { name: "rbd/disk".to_owned(), size: 1 << 30, needs_lock: true, ..ImageFacts::default() }
     }
 
     fn lock(is_manual: bool) -> Lock {
@@ -293,7 +319,7 @@ mod tests {
     fn a_migration_is_explained_with_its_next_step() {
         let report = |phase, watchers| {
             let (source, target, progress) = ("old/disk".to_owned(), "rbd/disk".to_owned(), "34% complete".to_owned());
-            let migration = Some(Migration { source, target, phase, progress });
+            let migration = Some(Migration { source, target, phase, progress, new_snaps: Vec::new() });
             explain_image(&ImageFacts { migration, watchers, ..image() }).to_text()
         };
         assert!(report(Phase::Prepared, vec![]).contains("ceph rbd task add migration execute rbd/disk"));
@@ -314,6 +340,9 @@ mod tests {
         assert!(!silent.findings[0].advice[0].safe.is_yes());
         let by_hand = ImageFacts { locks: vec![lock(true)], ..image() };
         assert_eq!(causes(&by_hand), ["image_locked_by_hand"]);
+        assert!(!explain_image(&by_hand).to_text().contains("can be removed"));
+        let advisory = explain_image(&ImageFacts { needs_lock: false, ..by_hand }).to_text();
+        assert!(advisory.contains("others can write all the same"), "{advisory}");
     }
 
     #[test]
@@ -341,5 +370,23 @@ mod tests {
             let text = explain_image(&image).to_text();
             assert!(text.contains(command) && !text.contains("can be removed"), "{text}");
         }
+    }
+
+    #[test]
+    fn an_abort_that_deletes_snapshots_is_not_safe() {
+        let (source, target, new_snaps) = ("old/disk".to_owned(), "rbd/disk".to_owned(), vec!["new".to_owned()]);
+        let migration = Some(Migration { source, target, phase: Phase::Prepared, progress: String::new(), new_snaps });
+        let report = explain_image(&ImageFacts { migration, ..image() });
+        let abort = report.findings[0].advice.iter().find(|a| a.command.text.contains("abort"));
+        assert!(abort.is_some_and(|abort| !abort.safe.is_yes()));
+        assert_eq!(causes(&ImageFacts { has_other_migration: true, ..image() }), ["image_migrating"]);
+    }
+
+    #[test]
+    fn a_clone_in_the_trash_cannot_be_flattened() {
+        let clones = vec!["rbd/10ab".to_owned()];
+        let report =
+            explain_image(&ImageFacts { clones_of_removed: clones.clone(), clones_in_trash: clones, ..image() });
+        assert_eq!(report.findings[0].advice[0].command.text, "rbd trash rm rbd/10ab");
     }
 }

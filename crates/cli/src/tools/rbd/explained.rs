@@ -30,7 +30,11 @@ pub(crate) fn facts(session: &Session, name: &str) -> Result<ImageFacts, (String
         (image, _) => image,
     };
     let image = image.map_err(failed("cannot read the header"))?;
-    let migration = migration.as_ref().map(of_migration).transpose().map_err(failed("cannot read the state"))?;
+    let migration = migration
+        .as_ref()
+        .map(|migration| of_migration(migration, &image))
+        .transpose()
+        .map_err(failed("cannot read the state"))?;
     // The commands for the image need its new name.
     let name = migration.as_ref().map_or(name, |migration| &migration.target).to_owned();
     of_image(&image, name, migration).map_err(failed("cannot read the state"))
@@ -51,7 +55,12 @@ fn of_image(image: &Image, name: String, migration: Option<image::Migration>) ->
             .any(|(gid, cookie)| EntityName::client(*gid as i64) == w.name && *cookie == w.cookie),
         timeout_seconds: w.timeout_seconds,
     };
-    let names = |children: Vec<ChildSpec>| children.iter().map(|child| child_name(image, child)).collect::<Vec<_>>();
+    let mut clones_in_trash = Vec::new();
+    let mut names = |children: Vec<ChildSpec>| -> Vec<String> {
+        let all: Vec<(String, bool)> = children.iter().map(|child| child_name(image, child)).collect();
+        clones_in_trash.extend(all.iter().filter(|(_, is_in_trash)| *is_in_trash).map(|(name, _)| name.clone()));
+        all.into_iter().map(|(name, _)| name).collect()
+    };
     let (mut snaps, mut clones_of_removed) = (Vec::new(), Vec::new());
     for snap in header.snaps.values() {
         if snap.is_users() {
@@ -75,11 +84,14 @@ fn of_image(image: &Image, name: String, migration: Option<image::Migration>) ->
         snaps,
         clones_of_removed,
         group,
+        has_other_migration: migration.is_none() && header.migration.is_some(),
         migration,
+        clones_in_trash,
+        needs_lock: header.features & ::rbd::features::EXCLUSIVE_LOCK != 0,
     })
 }
 
-fn of_migration(migration: &Migration) -> Result<image::Migration, Errno> {
+fn of_migration(migration: &Migration, target: &Image) -> Result<image::Migration, Errno> {
     let map = migration.target.pool.map()?;
     let shown = |side: &Side| {
         let pool = map.pool_name(side.pool.id).unwrap_or_default();
@@ -96,14 +108,25 @@ fn of_migration(migration: &Migration) -> Result<image::Migration, Errno> {
         "" => "just begun",
         progress => progress,
     };
+    let header = target.header()?;
+    // While it is being prepared, the snapshots of the source are not listed yet.
+    let listed = header.migration.as_ref().filter(|_| phase != Phase::Preparing);
+    let is_new = |id: &u64| listed.is_some_and(|spec| spec.snap_seqs.values().all(|copy| copy != id));
+    let new_snaps = header.snaps.values().filter(|snap| snap.is_users() && is_new(&snap.id));
+    let new_snaps = new_snaps.map(|snap| snap.name.clone()).collect();
     let (source, target) = (shown(&migration.source), shown(&migration.target));
-    Ok(image::Migration { source, target, phase, progress: progress.to_owned() })
+    Ok(image::Migration { source, target, phase, progress: progress.to_owned(), new_snaps })
 }
 
-/// The name of a clone, or else its ID: its pool may be gone, or our key may not read it.
-fn child_name(image: &Image, child: &ChildSpec) -> String {
+/// The name of a clone, or else its ID: its pool may be gone, or our key may not read it. Also whether it is in the trash, where
+/// commands need its ID.
+fn child_name(image: &Image, child: &ChildSpec) -> (String, bool) {
     let (pool, id) = (image.pool().other(child.pool_id, child.pool_namespace.clone()), child.image_id.to_string());
-    let name = directory::name_of(&pool, &id).map_or(id, |(name, _)| name);
+    let (name, is_in_trash) = match directory::name_of(&pool, &id) {
+        Ok((name, false)) => (name, false),
+        found => (id, found.is_ok()),
+    };
     let pool_name = pool.map().ok().and_then(|map| map.pool_name(child.pool_id).map(str::to_owned));
-    path(&pool_name.unwrap_or_else(|| child.pool_id.to_string()), &child.pool_namespace.to_string(), &name)
+    let pool_name = pool_name.unwrap_or_else(|| child.pool_id.to_string());
+    (path(&pool_name, &child.pool_namespace.to_string(), &name), is_in_trash)
 }
