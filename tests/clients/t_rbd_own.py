@@ -217,6 +217,9 @@ info one@nosuch
 info
 info a@b@c
 info --bogus one
+resize --size 1 --allow-shrink=false one
+snap purge one --image-id 10ab
+clone --image one --snap s --dest child
 create one --size 1
 create two
 create two --size abc
@@ -501,6 +504,20 @@ def qemu_img_converts_to_and_from_an_image_over_nbd(t: Context) -> None:
         images.debian('export', 'disk', folder + '/debians')
         with open(folder + '/debians', 'rb') as f:
             assert f.read() == data
+
+
+@test
+def an_import_from_a_pipe_ends_at_ctrl_c_but_not_at_a_hangup_under_nohup(t: Context) -> None:
+    images = Images(t)
+    for name, number, is_kept in ('cut', signal.SIGINT, False), ('whole', signal.SIGHUP, True):
+        command = ['nohup', t.binary, 'rbd', '-p', images.pool, 'import', '--no-progress', '-', name]
+        with subprocess.Popen(command, env=t.clients.env, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as importer:
+            assert importer.stdin
+            # More than a pipe holds, so it has begun to read.
+            importer.stdin.write(b'x' * MIB)
+            importer.stdin.flush()
+            importer.send_signal(number)
+        assert (importer.returncode == 0) == is_kept == (name in images.debian('ls').text.split()), name
 
 
 @test

@@ -22,7 +22,12 @@ extern "C" fn handle(signal: libc::c_int) {
 pub fn catch() {
     for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
         // SAFETY: `handle` only stores to an atomic and calls signal(), both allowed in a signal handler.
-        unsafe { libc::signal(signal, handle as extern "C" fn(libc::c_int) as libc::sighandler_t) };
+        let before = unsafe { libc::signal(signal, handle as extern "C" fn(libc::c_int) as libc::sighandler_t) };
+        // Under `nohup`.
+        if signal == libc::SIGHUP && before == libc::SIG_IGN {
+            // SAFETY: no handler is involved.
+            unsafe { libc::signal(signal, libc::SIG_IGN) };
+        }
     }
 }
 

@@ -156,6 +156,17 @@ impl Image {
         if exists { Ok(()) } else { Err(ENOENT) }
     }
 
+    /// ENOENT if the image is being removed, or is gone. Only clients that watch it prevent that.
+    pub(crate) fn check_not_removed(&self) -> Result<()> {
+        // In this order, because the entry in the trash goes last.
+        let id = denc::to_bytes(self.id.as_str(), 0);
+        let in_trash = self.meta.ask::<cls::rbd::TrashSpec>(directory::TRASH, "rbd", "trash_get", &id);
+        if in_trash.is_ok_and(|spec| spec.state == directory::state::REMOVING) {
+            return Err(ENOENT);
+        }
+        Header::read(&self.meta, &self.id).map(drop)
+    }
+
     // --- state
 
     /// For reading.

@@ -91,7 +91,10 @@ fn blocks(
         }
     }
     progress(count, count)?;
-    image.check_snap_exists()
+    // What has been removed meanwhile was read as zeros.
+    before.map_or(Ok(()), Image::check_snap_exists)?;
+    image.check_snap_exists()?;
+    image.check_not_removed()
 }
 
 /// Writes a tag, the length of the value, and the value.
@@ -235,7 +238,7 @@ pub fn import(
             pool.change(&image.header_object(), "metadata_set", &to_bytes(&metadata, 0))?;
         }
         for n in 0..parts {
-            import_part(&mut from, &image)?;
+            import_part(&mut from, &image, &|_, _| progress(n, parts))?;
             progress(n + 1, parts)?;
         }
         Ok(())
@@ -243,10 +246,11 @@ pub fn import(
     filled.inspect_err(|_| remove_incomplete(pool, name))
 }
 
-fn import_part(from: &mut Reader<'_>, image: &Writer) -> Result<()> {
+fn import_part(from: &mut Reader<'_>, image: &Writer, progress: Progress<'_>) -> Result<()> {
     from.expect(DIFF)?;
     let (mut snap, mut is_protected) = (None, false);
     while let Some((tag, bytes)) = from.field(b'e')? {
+        progress(0, 1)?;
         match tag {
             b't' => snap = Some(value::<String>(bytes)?),
             b'p' => is_protected = bytes[0] != 0,
@@ -321,9 +325,8 @@ pub fn fill(image: &Writer, from: &mut dyn Read, size: Option<u64>, sparse: u64,
             runs(data, sparse.max(1)).try_for_each(|run| image.write(at + run.start as u64, &data.slice(run)))
         })?;
         at += read;
-        if let Some(size) = size {
-            progress(at, size)?;
-        }
+        // Also without a size: the Ctrl-C that ends the writer of a pipe must not look like the end of the data.
+        size.map_or_else(|| progress(0, 1), |size| progress(at, size))?;
         if read < BATCH * block {
             break;
         }
@@ -455,5 +458,38 @@ mod tests {
             read_data(&image, &quiet, sink).expect("read");
             assert!(out == data, "{name}");
         }
+    }
+
+    fn written(pool: &Pool) -> Writer {
+        create(pool, "disk", 8192, &CreateOptions { order: 12, ..CreateOptions::default() }).expect("created");
+        let image = Writer::open(pool, "disk").expect("open");
+        image.write(0, &Bytes::from(vec![1; 8192])).expect("written");
+        image
+    }
+
+    #[test]
+    fn copying_a_pipe_can_be_interrupted() {
+        let image = written(&Arc::new(Fake::default()).pool(10));
+        assert_eq!(fill(&image, &mut &b"half"[..], None, 4096, &|_, _| Err(EIO)), Err(EIO));
+    }
+
+    #[test]
+    fn an_export_fails_if_what_it_reads_is_removed_meanwhile() {
+        let pool = Arc::new(Fake::default()).pool(10);
+        let image = written(&pool);
+        image.snap_create("one", Quiesce::Skip).expect("a snapshot");
+        let remove_snap = |done, of| {
+            let is_second_part = 2 * done > of;
+            _ = is_second_part.then(|| image.snap_remove("one"));
+            Ok(())
+        };
+        assert_eq!(export(&image, &mut Vec::new(), &remove_snap), Err(types::errno::ENOENT));
+        drop(image);
+        let image = Image::open(&pool, "disk").expect("open");
+        let remove = |_, _| {
+            _ = crate::remove(&pool, "disk", &quiet);
+            Ok(())
+        };
+        assert_eq!(export(&image, &mut Vec::new(), &remove), Err(types::errno::ENOENT));
     }
 }

@@ -240,13 +240,19 @@ impl Ctx {
         self.pool(spec.pool.as_deref(), spec.namespace.as_deref())
     }
 
+    fn image_id(&self, spec: &Spec) -> Result<Option<&str>> {
+        match self.o.value("image-id") {
+            Some(_) if !spec.image.is_empty() => {
+                Err(options::invalid("rbd: trying to access image using both name and id. "))
+            }
+            id => Ok(id),
+        }
+    }
+
     /// An image to read, or one of its snapshots.
     fn image(&self, spec: &Spec) -> Result<Image> {
         let pool = self.pool_of(spec)?;
-        let image = match self.o.value("image-id") {
-            Some(_) if !spec.image.is_empty() => {
-                return Err(options::invalid("rbd: trying to access image using both name and id. "));
-            }
+        let image = match self.image_id(spec)? {
             Some(id) => {
                 Image::open_id(&pool, id).map_err(|errno| failed(format!("error opening image with id {id}"), errno))?
             }
@@ -271,7 +277,7 @@ impl Ctx {
     }
 
     fn writer_in(&self, pool: &Pool, spec: &Spec) -> Result<Writer> {
-        match self.o.value("image-id") {
+        match self.image_id(spec)? {
             Some(id) => {
                 Writer::open_id(pool, id).map_err(|errno| failed(format!("error opening image with id {id}"), errno))
             }
@@ -339,7 +345,9 @@ fn run_command(args: &[String]) -> Result<()> {
         crate::complain!("rbd: --new-format is deprecated, use --image-format 2");
     }
     for (option, written, better) in DEPRECATED {
-        if command.options.contains(better) && ctx.o.value(option).is_some() {
+        // `clone` needs both: one for the source, and one for the destination.
+        let is_needed = command.name == "clone" && better.starts_with("dest");
+        if !is_needed && command.options.contains(better) && ctx.o.value(option).is_some() {
             crate::complain!("rbd: {written} is deprecated, use --{better}");
         }
     }

@@ -116,6 +116,9 @@ impl Options {
                 |f: &&Form| name.strip_prefix("--") == Some(f.0) || f.1 != NONE && name == format!("-{}", f.1);
             match FORMS.iter().find(matches) {
                 Some(Form(option, _, true)) => o.set(option, value()?)?,
+                Some(_) if name.starts_with("--") && joined.is_some() => {
+                    return Err(bad(format!("rbd: option '{name}' does not take any arguments")));
+                }
                 Some(Form(option, ..)) => {
                     o.switches.insert(option);
                 }
@@ -184,7 +187,8 @@ impl Options {
     /// The size of an image, in megabytes if there is no unit.
     pub fn size(&self) -> Result<u64> {
         let text = self.value("size").ok_or_else(|| invalid("rbd: must specify --size <M/G/T>"))?;
-        let bytes = types::options::parse_size(text).ok_or_else(|| bad_value("size"))?;
+        let bytes =
+            types::options::parse_size(text).filter(|_| text.trim_end() == text).ok_or_else(|| bad_value("size"))?;
         match text.ends_with(|c: char| c.is_ascii_digit()) {
             true => bytes.checked_mul(1 << 20).ok_or_else(|| bad_value("size")),
             false => Ok(bytes),
@@ -286,6 +290,12 @@ mod tests {
             let text = format!("rbd: the argument for option '--{what}' is invalid");
             assert_eq!(why(parse(line).and_then(|o| o.size())), text, "{line}");
         }
+        assert_eq!(
+            why(parse("resize --allow-shrink=false")),
+            "rbd: option '--allow-shrink' does not take any arguments"
+        );
+        let with_return = Options::parse(&["--size".to_owned(), "20480\r".to_owned()]);
+        assert_eq!(why(with_return.and_then(|o| o.size())), "rbd: the argument for option '--size' is invalid");
         assert_eq!(why(parse("create x").and_then(|o| o.size())), "rbd: must specify --size <M/G/T>");
         let text = "rbd: the argument for option '--order' is invalid";
         assert_eq!(why(parse("create --order 99 x").and_then(|o| o.order())), text);
