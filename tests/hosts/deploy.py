@@ -342,7 +342,7 @@ def a_host_is_drained_and_removed(d: Deployment) -> None:
 
 def monitors_are_stopped_at_once(d: Deployment) -> None:
     """On two of the three hosts of another cluster, which would leave it without a quorum."""
-    hosts = [d.net.host(n) for n in (16, 17, 18)]
+    hosts = [d.net.host(n) for n in (41, 42, 43)]
     hosts[0].spirula("host", "init", "--addr", hosts[0].addr)
     for host in hosts[1:]:
         token = token_in(hosts[0].spirula("host", "token"))
