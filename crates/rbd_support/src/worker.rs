@@ -611,8 +611,12 @@ fn only_rbd(spec: &ImageSpec, action: Action, why: &str) -> Failure {
         Some((_, step)) => ("migrate", format!("migration {step}")),
         None => (action.name(), action.name().to_owned()),
     };
-    let text = format!("The manager cannot {verb} image {spec}, because {why}: use 'rbd {command} {spec}'");
-    Failure { errno: EOPNOTSUPP, text }
+    let text = format!("cannot {verb} image {spec}, because {why}: use 'rbd {command} {spec}'");
+    match action {
+        // After these words, ceph-csi does the work itself (`isCephMgrSupported`).
+        Action::Flatten => Failure::invalid(format!("No handler found: the manager {text}")),
+        _ => Failure { errno: EOPNOTSUPP, text: format!("The manager {text}") },
+    }
 }
 
 /// All namespaces of the pools for images, with the names of the pools.
