@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use cli::args::StoreArg;
+use os::ObjectRead;
 use osd::offline::Offline;
 use pg::export_import;
 use store::Store;
@@ -18,10 +19,11 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
         bail!("{} already exists", file.display());
     }
     let origin = Offline::open(store)?.origin(id)?;
-    let unfinished = file.with_extension("unfinished");
-    let result = write(store, origin, &unfinished, skip_unreadable);
+    let unfinished = file.with_added_extension("unfinished");
+    let out = File::create_new(&unfinished).with_context(|| format!("cannot create {}", unfinished.display()))?;
+    let result = write(store, origin, out, skip_unreadable);
     match &result {
-        Ok(_) => fs::rename(&unfinished, file).with_context(|| format!("cannot create {}", file.display()))?,
+        Ok(_) => rename_durably(&unfinished, file).with_context(|| format!("cannot create {}", file.display()))?,
         Err(_) => drop(fs::remove_file(&unfinished)),
     }
     let totals = result?;
@@ -29,13 +31,18 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
     Ok(0)
 }
 
+/// The PG may be removed next.
+fn rename_durably(from: &Path, to: &Path) -> std::io::Result<()> {
+    fs::rename(from, to)?;
+    File::open(fs::canonicalize(to)?.parent().expect("a file is in a folder"))?.sync_all()
+}
+
 fn write(
     store: &Store,
     origin: export_import::Head,
-    file: &Path,
+    out: File,
     skip_unreadable: bool,
 ) -> Result<export_import::Totals> {
-    let out = File::create_new(file).with_context(|| format!("cannot create {}", file.display()))?;
     let mut out = BufWriter::with_capacity(1 << 20, out);
     let done = export_import::export(store, origin, &mut out)?;
     for (oid, why) in &done.unreadable {
@@ -66,13 +73,34 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     let admitted = offline.admit(&head, force).with_context(|| format!("cannot import PG {pgid}"))?;
     if dry_run {
         cli::say!("PG {pgid} of osd.{} can be imported into osd.{whoami}: {totals}", head.whoami);
+        let free = room(&store);
+        if totals.bytes > free {
+            cli::say!(
+                "its store has only {} MiB for it, which is too little unless clones share much data",
+                free >> 20
+            );
+        }
         return Ok(0);
     }
+    store.set_compression(offline.compression());
     let submit = &mut |txn| commit(&store, &txn);
     if admitted.leftover {
         export_import::remove_pg(head.pgid, &store, submit)?;
     }
-    export_import::import(read()?, &store, admitted.bits, admitted.extra, submit)?;
+    let mut is_full = false;
+    let imported = export_import::import(read()?, &store, admitted.bits, admitted.extra, &mut |txn| {
+        // Metadata is written twice: to the log, and at the checkpoint.
+        is_full = 2 * export_import::bytes_in(&txn) > room(&store);
+        if is_full { Err("it is full".to_owned()) } else { submit(txn) }
+    });
+    if is_full {
+        if store.collection_exists(os::Coll::Pg(head.pgid)) {
+            export_import::remove_pg(head.pgid, &store, submit)?;
+        }
+        store.close()?;
+        bail!("PG {pgid} does not fit on osd.{whoami}, which is as it was: import it into an OSD with more free space");
+    }
+    imported?;
     store.close()?;
     cli::say!("imported PG {pgid} of osd.{} into osd.{whoami}: {totals}", head.whoami);
     cli::say!(
@@ -80,6 +108,14 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
          query`), give up on them with `ceph osd lost`"
     );
     Ok(0)
+}
+
+/// How much an import may add. The store itself refuses no metadata, and cannot be opened once that has no space.
+fn room(store: &Store) -> u64 {
+    /// Like the default of `osd_failsafe_full_ratio`.
+    const KEPT_PERCENT: u64 = 3;
+    let space = store.statfs();
+    space.available.saturating_sub(space.total / 100 * KEPT_PERCENT)
 }
 
 pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {

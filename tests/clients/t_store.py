@@ -205,3 +205,39 @@ def an_osd_that_ends_because_it_cannot_read_its_store_has_not_started(t):
         c.stop('osd.1')
         os.truncate(os.path.join(c.dir, 'osd.1', 'store', 'block'), 65536)
         one_line(c.start('osd.1', rc=1), 'cannot use its store', 'its end is lost')
+
+
+@test
+def an_import_shares_the_data_of_clones_and_leaves_a_full_osd_as_it_was(t):
+    with Lab(t.binary, ['--set', 'bluestore_block_size=200M']) as c, tempfile.TemporaryDirectory() as d:
+        c.ceph('config', 'set', 'global', 'mon_allow_pool_size_one', 'true')
+        pools = {}
+        while len(pools) < 3:
+            name = 'p%d' % len(c.json('osd', 'pool', 'ls'))
+            c.ceph('osd', 'pool', 'create', name, 1, 1, '--autoscale-mode', 'off')
+            c.ceph('osd', 'pool', 'set', name, 'size', 1, '--yes-i-really-mean-it')
+            pgid, [osd] = c.wait('one copy', lambda: len(c.where(name, 'o')[1]) == 1 and c.where(name, 'o'))
+            pools.setdefault(osd, (name, pgid))
+        data = os.urandom(20 << 20)
+        for osd in 0, 1:
+            for n in range(5):
+                c.put(pools[osd][0], 'o%d' % n, data)
+        # 200 MiB in the file, and 20 on the disk.
+        c.put(pools[2][0], 'o', data)
+        for n in range(9):
+            c.rados('-p', pools[2][0], 'mksnap', 's%d' % n)
+            c.rados('-p', pools[2][0], 'append', 'o', '-', data=b'more')
+        # The target last, because it needs the newest map.
+        for osd in 2, 1, 0:
+            c.stop('osd.%d' % osd)
+        other_export = os.path.join(d, 'pg-%s.unfinished' % pools[1][1].split('.')[0])
+        open(other_export, 'x').close()
+        files = {osd: os.path.join(d, 'pg-' + pools[osd][1]) for osd in (1, 2)}
+        for osd, file in files.items():
+            c.store('export', osd, pools[osd][1], file)
+        assert os.path.exists(other_export)
+        one_line(c.store('import', 0, files[1], rc=1), 'does not fit on osd.0')
+        c.store('import', 0, files[2])
+        c.store('fsck', 0)
+        c.start('osd.0')
+        assert c.get(pools[0][0], 'o4') == data

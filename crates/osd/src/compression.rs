@@ -3,6 +3,7 @@
 
 use node::Output;
 use os::{Algorithm, Compression, CompressionMode, PoolCompression};
+use osdmap::OsdMap;
 use types::options::Config;
 use types::{PgPool, PoolOptValue};
 
@@ -36,12 +37,16 @@ fn settings(pool: &PgPool, cfg: &Config) -> Option<Compression> {
     })
 }
 
+/// The settings of all pools that are compressed.
+pub(crate) fn of_pools(map: &OsdMap, cfg: &Config) -> PoolCompression {
+    map.pools.iter().filter_map(|(id, pool)| Some((*id, settings(pool, cfg)?))).collect()
+}
+
 impl Osd {
     /// Tells the store how to compress, if that has changed.
     pub(crate) fn update_compression(&mut self, cx: &mut Cx) {
         let Some(maps) = &self.maps else { return };
-        let pools = maps.current().pools.iter();
-        let now: PoolCompression = pools.filter_map(|(id, pool)| Some((*id, settings(pool, &self.cfg)?))).collect();
+        let now = of_pools(maps.current(), &self.cfg);
         if now != self.compression {
             self.compression = now.clone();
             cx.out.push(Output::Compress(now));

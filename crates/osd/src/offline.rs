@@ -84,6 +84,11 @@ impl<'a> Offline<'a> {
         Ok(Head { pgid: id, fsid, whoami, osd_fsid, epoch, map, last_update: types::EVersion::ZERO })
     }
 
+    /// How the pools' own options say that their data is compressed.
+    pub fn compression(&self) -> os::PoolCompression {
+        crate::compression::of_pools(&self.map, &types::options::Config::daemon())
+    }
+
     /// The acting set of the PG in the newest map of this store.
     pub fn acting(&self, id: PgId) -> Vec<types::OsdId> {
         match self.map.pg_exists(id) {

@@ -4,10 +4,11 @@ use std::io::Read;
 
 use bytes::Bytes;
 use os::{Coll, ObjectRead, ReadError, Transaction, TxOp};
-use types::{EVersion, GHObject, HObject, SpgId};
+use types::{EVersion, GHObject, HObject, ObjectInfo, SpgId};
 
 use super::for_each_object;
 use super::format::{FileError, Frame, Frames, Totals};
+use crate::object::OI_ATTR;
 use crate::persist::{self, Dirty, Parts};
 use crate::pg::LoadError;
 use crate::snap_map::SnapMap;
@@ -15,6 +16,10 @@ use crate::snap_map::SnapMap;
 /// A transaction is submitted once it has this much data or this many operations.
 const TXN_BYTES: usize = 4 << 20;
 const TXN_OPS: usize = 512;
+/// The unit in which stores share data.
+const BLOCK: usize = 4096;
+/// Smaller objects share nothing, because that takes a commit for each.
+const SHARED_MIN: u64 = 16 << 10;
 
 /// Why a PG could not be imported or removed.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +52,17 @@ pub fn import(
     let (mut frames, head) = Frames::new(input)?;
     let id = head.pgid;
     let coll = Coll::Pg(id);
-    let mut importer = Importer { store, id, coll, txn: extra, bytes: 0, clones: SnapMap::default(), at: None, submit };
+    let mut importer = Importer {
+        store,
+        id,
+        coll,
+        txn: extra,
+        bytes: 0,
+        clones: SnapMap::default(),
+        at: None,
+        relative: None,
+        submit,
+    };
     importer.txn.push(TxOp::MkColl { coll, bits });
     // The mark and the PG's metadata go into one transaction, before any object.
     persist::mark_deleting(id, &mut importer.txn);
@@ -88,6 +103,8 @@ struct Importer<'a, 'b> {
     clones: SnapMap,
     /// The object that the following data and omap frames belong to.
     at: Option<GHObject>,
+    /// The clone before it in its family. The file has the data of both in full.
+    relative: Option<GHObject>,
     submit: &'a mut Submit<'b>,
 }
 
@@ -98,9 +115,14 @@ impl Importer<'_, '_> {
         match frame {
             Frame::Object(o) => {
                 let oid = o.oid;
+                self.relative = self.at.take().filter(|at| at.hobj.is_same_family(&oid.hobj) && o.size >= SHARED_MIN);
+                if self.relative.is_some() {
+                    self.flush()?;
+                }
                 self.bytes += o.attrs.values().map(Bytes::len).sum::<usize>() + o.omap_header.len();
                 self.txn.push(TxOp::Touch { coll, oid: oid.clone() });
                 self.txn.push(TxOp::Truncate { coll, oid: oid.clone(), size: o.size });
+                self.txn.ops.extend(hint(coll, &oid, o.attrs.get(OI_ATTR.as_bytes())));
                 self.txn.push(TxOp::SetAttrs { coll, oid: oid.clone(), attrs: o.attrs });
                 if !o.omap_header.is_empty() {
                     self.txn.push(TxOp::OmapSetHeader { coll, oid: oid.clone(), header: o.omap_header });
@@ -113,7 +135,7 @@ impl Importer<'_, '_> {
             Frame::Data { off, data } => {
                 let Some(oid) = self.at.clone() else { return Ok(false) };
                 self.bytes += data.len();
-                self.txn.push(TxOp::Write { coll, oid, off, data, fadvise: 0 });
+                self.write(&oid, off, &data)?;
             }
             Frame::Omap(keys) => {
                 let Some(oid) = self.at.clone() else { return Ok(false) };
@@ -126,6 +148,31 @@ impl Importer<'_, '_> {
             self.flush()?;
         }
         Ok(true)
+    }
+
+    /// Writes data, and shares the blocks that the object's relative has in the same place.
+    fn write(&mut self, oid: &GHObject, off: u64, data: &Bytes) -> Result<(), ImportError> {
+        let coll = self.coll;
+        let theirs = match &self.relative {
+            Some(relative) => self.store.read(coll, relative, off, data.len() as u64)?.unwrap_or_default(),
+            None => Bytes::new(),
+        };
+        // Zeros may be a hole there.
+        let is_shared = |(i, block): (usize, &[u8])| {
+            theirs.get(i * BLOCK..(i + 1) * BLOCK) == Some(block) && block.iter().any(|byte| *byte != 0)
+        };
+        let shared: Vec<bool> = data.chunks(BLOCK).enumerate().map(is_shared).collect();
+        let mut start = 0;
+        for run in shared.chunk_by(|a, b| a == b) {
+            let end = data.len().min(start + run.len() * BLOCK);
+            let (off, len, dest) = (off + start as u64, (end - start) as u64, oid.clone());
+            self.txn.push(match self.relative.clone().filter(|_| run[0]) {
+                Some(oid) => TxOp::CloneRange { coll, oid, dest, off, len, dest_off: off },
+                None => TxOp::Write { coll, oid: dest, off, data: data.slice(start..end), fadvise: 0 },
+            });
+            start = end;
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<(), ImportError> {
@@ -156,6 +203,18 @@ impl Importer<'_, '_> {
         persist::unmark_deleting(self.id, &mut txn);
         (self.submit)(txn).map_err(ImportError::Submit)
     }
+}
+
+/// The hint that an object with this info had, if it concerns compression.
+fn hint(coll: Coll, oid: &GHObject, info: Option<&Bytes>) -> Option<TxOp> {
+    let info: ObjectInfo = denc::from_bytes(info?.clone()).ok()?;
+    let (object_size, write_size, flags) = (info.expected_object_size, info.expected_write_size, info.alloc_hint_flags);
+    (flags != 0).then(|| TxOp::SetAllocHint { coll, oid: oid.clone(), object_size, write_size, flags })
+}
+
+/// Roughly how much a transaction stores.
+pub fn bytes_in(txn: &Transaction) -> u64 {
+    txn.ops.iter().map(crate::ops::limits::written_bytes).sum()
 }
 
 /// Removes a PG and returns the number of its objects. It is marked as being deleted first, so that an OSD that starts

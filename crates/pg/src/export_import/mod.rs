@@ -15,7 +15,7 @@ mod tests;
 
 pub use export::{ExportError, Exported, export};
 pub use format::{FileError, Head, Totals, check};
-pub use import::{ImportError, import, remove_pg};
+pub use import::{ImportError, bytes_in, import, remove_pg};
 
 use os::{Coll, ObjectRead, ReadError, Transaction};
 use types::{GHObject, HObject, PgInfo, SpgId};

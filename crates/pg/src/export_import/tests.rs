@@ -196,3 +196,14 @@ fn removing_a_pg_also_removes_its_clones_from_the_index() {
     assert_eq!(store.collections(), [Coll::Meta]);
     assert_eq!(clone_index(&store), Ok((BTreeMap::new(), 0)));
 }
+
+#[test]
+fn a_head_that_is_put_together_from_its_clone_and_the_file_is_as_it_was() {
+    let mut store = a_pg();
+    let data: Bytes = (0..50_000_u32).map(|n| (n % 251) as u8).collect();
+    let write = |snap, off, data| TxOp::Write { coll: coll(), oid: oid("a", snap), off, data, fadvise: 0 };
+    let ops = vec![write(5, 0, data.clone()), write(SNAP_HEAD, 0, data), write(SNAP_HEAD, 9000, "other".into())];
+    store.apply(&Transaction { ops }).expect("it applies");
+    let (copy, result) = imported(&exported(&store).0, usize::MAX);
+    assert!(result.is_ok() && copy == store);
+}

@@ -31,7 +31,7 @@ pub(crate) fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a ByteStr, &'a 
 }
 
 /// The size of an operation with what it stores.
-pub(super) fn written_bytes(op: &TxOp) -> u64 {
+pub(crate) fn written_bytes(op: &TxOp) -> u64 {
     let stored = match op {
         TxOp::Write { data, .. } | TxOp::OmapSetHeader { header: data, .. } => data.len() as u64,
         TxOp::SetAttrs { attrs: pairs, .. } | TxOp::OmapSet { keys: pairs, .. } => pairs_bytes(pairs),
