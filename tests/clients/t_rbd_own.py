@@ -521,6 +521,23 @@ def an_import_from_a_pipe_ends_at_ctrl_c_but_not_at_a_hangup_under_nohup(t: Cont
 
 
 @test
+def images_can_be_removed_from_a_pool_that_has_reached_its_quota(t: Context) -> None:
+    images = Images(t)
+    for name in 'one', 'two':
+        t.clients.run(t.binary, 'rbd', '-p', images.pool, 'import', '--no-progress', '-', name, data=b'x' * MIB)
+    images.ours('snap', 'create', 'one@s')
+    t.clients.ceph('osd', 'pool', 'set-quota', images.pool, 'max_bytes', 1000)
+    t.clients.wait('the quota', lambda: any(
+        pool['pool_name'] == images.pool and 'full_quota' in pool['flags_names']
+        for pool in t.clients.json('osd', 'pool', 'ls', 'detail')), 60)
+    images.ours('snap', 'purge', 'one')
+    images.ours('rm', 'one')
+    t.clients.ceph('rbd', 'task', 'add', 'remove', images.pool + '/two')
+    t.clients.wait('the task', lambda: images.ours('ls').text == '', 30)
+    t.clients.ceph('osd', 'pool', 'set-quota', images.pool, 'max_bytes', 0)
+
+
+@test
 def new_images_follow_the_options_of_their_pool(t: Context) -> None:
     i, data = Images(t), Images(t)
     for name, value in (('data_pool', data.pool), ('features', 'layering'), ('order', '20'), ('clone_format', '2')):

@@ -86,6 +86,8 @@ pub struct MonClient {
     hunt_interval: Duration,
     /// How many monitors in a row did not accept our key.
     denials: usize,
+    /// How many in a row did not accept a connection.
+    refusals: usize,
     /// Whether a message arrived since the last check of the session.
     heard: bool,
     /// Whether a keepalive was sent because none did.
@@ -122,6 +124,7 @@ impl MonClient {
             next_tid: 1,
             hunt_interval: HUNT_INTERVAL,
             denials: 0,
+            refusals: 0,
             heard: false,
             pinged: false,
             next_check: None,
@@ -172,7 +175,7 @@ impl MonClient {
         }
         self.session = Session::Open { conn };
         (self.heard, self.pinged, self.next_check) = (true, false, None);
-        self.denials = 0;
+        (self.denials, self.refusals) = (0, 0);
         if self.subs_changed {
             self.renew(out);
         }
@@ -201,16 +204,18 @@ impl MonClient {
         true
     }
 
-    /// Handles [`node::Input::Refused`]: tries the next monitor at once, or the only one again after a short time.
+    /// Handles [`node::Input::Refused`]: tries the next monitor at once, or after a short time if all have refused.
     pub fn refused(&mut self, now: Now, name: EntityName, out: &mut Vec<Output>) {
         if !name.is_mon() || !matches!(self.session, Session::Hunting { .. }) {
             return;
         }
         self.next_mon();
-        if self.mons.len() > 1 {
+        self.refusals += 1;
+        if self.refusals < self.mons.len() {
             self.hunt(now, out);
         } else {
-            // It may be restarting.
+            // They may be restarting.
+            self.refusals = 0;
             self.session = Session::Hunting { timeout: now.mono + self.hunt_interval / 10 };
         }
     }
@@ -428,6 +433,14 @@ mod tests {
             |o| matches!(o, Output::Send { msg: Message { tid: t, body: Body::MMonCommand(_), .. }, .. } if *t == tid),
         );
         assert!(again, "{out:?}");
+    }
+
+    #[test]
+    fn there_is_a_pause_when_all_monitors_have_refused() {
+        let (mut c, mut out) = (client(3), Vec::new());
+        c.start(at(1), &mut out);
+        (0..3).for_each(|rank| c.refused(at(1), EntityName::mon(rank), &mut out));
+        assert_eq!((out.len(), c.next_wakeup()), (3, Some(at(1).mono + HUNT_INTERVAL / 10)));
     }
 
     #[test]

@@ -287,11 +287,15 @@ impl Client {
 
     // --- maps
 
-    fn osd_map(&mut self, now: Now, m: MOSDMap, out: &mut Vec<Output>) {
+    fn osd_map(&mut self, now: Now, conn: ConnId, m: MOSDMap, out: &mut Vec<Output>) {
         let before = self.map().epoch;
         let (Some(first), Some(last)) = (m.first(), m.last()) else { return };
         for epoch in first.max(before + 1)..=last {
             let have = self.map().epoch;
+            // OSDs skip maps that the monitors still have, and we need to know whether any has blocklisted us.
+            if epoch != have + 1 && self.objecter.holds_writes() && self.mon.conn() != Some(conn) {
+                break;
+            }
             let incremental = m.incremental_maps.get(&epoch).filter(|_| epoch == have + 1 && have > 0);
             let next = match (incremental, m.maps.get(&epoch)) {
                 (Some(inc), _) => self.applied(inc),
@@ -415,7 +419,7 @@ impl Client {
         match msg.body {
             Body::MOSDOpReply(reply) => self.objecter.reply(conn, tid, *reply, out),
             Body::MOSDBackoff(m) => self.objecter.backoff(conn, *m, out),
-            Body::MOSDMap(m) => self.osd_map(now, m, out),
+            Body::MOSDMap(m) => self.osd_map(now, conn, m, out),
             Body::MMgrMap(m) => match denc::from_bytes::<MgrMap>(m.map) {
                 Ok(map) => {
                     self.mon.sub_got("mgrmap", map.epoch.into());
@@ -585,7 +589,7 @@ fn page_of(reply: &OpReply) -> Reply {
 
 impl Node for Client {
     fn handle(&mut self, now: Now, _store: &dyn ObjectRead, input: Input, out: &mut Vec<Output>) {
-        self.objecter.check_silence(now);
+        self.objecter.check_silence(now, out);
         match input {
             Input::Start => self.mon.start(now, out),
             Input::Connected { conn, peer, incoming: false, .. } => self.connected(conn, &peer, out),

@@ -288,8 +288,8 @@ pub(crate) struct Sender<'a> {
 
 fn watch_message(object: &ObjectOp, cookie: u64, what: u8, generation: u32, timeout: Duration) -> ObjectOp {
     let args = OpArgs::Watch { cookie, ver: 0, op: what, generation, timeout: timeout.as_secs() as u32 };
-    // A ping changes nothing, but must keep its order with writes.
-    object.clone().push(OsdOp::new(op::WATCH, args, Bytes::new())).with_flags(osd_flag::WRITE)
+    // A ping changes nothing, but must keep its order with writes. It cannot wait for space: we would look dead.
+    object.clone().push(OsdOp::new(op::WATCH, args, Bytes::new())).with_flags(osd_flag::WRITE | osd_flag::FULL_TRY)
 }
 
 fn notify_result(m: &MWatchNotify) -> Notified {
@@ -351,5 +351,16 @@ mod tests {
             lingers.maps_changed(NOW, &mut to);
             assert_eq!(sent(to.out).iter().filter(|(_, code)| *code == op::NOTIFY).count(), again);
         }
+    }
+
+    #[test]
+    fn a_full_pool_can_be_watched() {
+        let (mut objecter, mut out) = (Objecter::new(Endpoint::Public, 7, None), vec![]);
+        let full = types::PgPool { flags: types::pool::flag::FULL, ..pool(1) };
+        objecter.set_ready(&mut out);
+        objecter.advance(Arc::new(first_map(|inc| _ = inc.new_pools.insert(1, full))), false, &mut out);
+        let mut to = Sender { objecter: &mut objecter, out: &mut out };
+        Lingers::default().watch(NOW, 5, ObjectOp::new(1, "o"), Duration::from_secs(30), &mut to);
+        assert_eq!(sent(to.out).len(), 1);
     }
 }

@@ -77,6 +77,8 @@ pub struct Objecter {
     conns: BTreeMap<ConnId, (OsdId, EntityAddrVec)>,
     /// The number of failed connections since the last reply.
     failures: SortedMap<OsdId, u32>,
+    /// We have just closed the connections to these. The news that one has opened may still be on its way.
+    abandoned: SortedSet<OsdId>,
     timers: Timers<Timer>,
     next_tid: u64,
     done: VecDeque<(OpId, OpReply)>,
@@ -98,6 +100,7 @@ impl Objecter {
             sessions: SortedMap::new(),
             conns: BTreeMap::new(),
             failures: SortedMap::new(),
+            abandoned: SortedSet::new(),
             timers: Timers::default(),
             next_tid: 1,
             done: VecDeque::new(),
@@ -141,8 +144,9 @@ impl Objecter {
             self.done.push_back((tid, OpReply::failed(errno::EBLOCKLISTED)));
             return tid;
         }
-        if op.is_write() && op.mtime.is_none() {
-            op.mtime = Some(now.wall);
+        if op.is_write() {
+            op.mtime.get_or_insert(now.wall);
+            self.silence.writes();
         }
         let deadline = self.timeout.map(|t| now.mono + t);
         if let Some(at) = deadline {
@@ -203,7 +207,7 @@ impl Objecter {
     /// missing epochs before this one, in which PGs may have moved.
     pub fn advance(&mut self, map: Arc<OsdMap>, skipped: bool, out: &mut Vec<Output>) {
         if self.silence.is_blocklisted(&map, skipped) {
-            self.fail_for_good();
+            self.fail_for_good(out);
         }
         self.silence.has_map(map.epoch);
         self.map = map;
@@ -249,16 +253,38 @@ impl Objecter {
     }
 
     /// The cluster no longer serves us. Another client may have taken over what we wrote to.
-    fn fail_for_good(&mut self) {
+    fn fail_for_good(&mut self, out: &mut Vec<Output>) {
         self.is_blocklisted = true;
+        self.stop_connecting(out);
         for tid in self.ops.keys().copied().collect::<Vec<_>>() {
             self.finish(tid, OpReply::failed(errno::EBLOCKLISTED));
         }
     }
 
     /// To be called before each input is handled.
-    pub fn check_silence(&mut self, now: Now) {
-        self.silence.check(now);
+    pub fn check_silence(&mut self, now: Now, out: &mut Vec<Output>) {
+        if self.silence.check(now) {
+            for osd in self.stop_connecting(out) {
+                self.abandoned.insert(osd);
+                self.timers.set(Timer::Retry(osd), now.mono + RETRY_FIRST);
+            }
+        }
+    }
+
+    /// Whether writes wait for proof that we have not been blocklisted.
+    pub fn holds_writes(&self) -> bool {
+        self.silence.holds_writes()
+    }
+
+    /// Takes back the operations that wait for a connection. The messenger would send them whenever it gets one.
+    /// Returns the OSDs that they are for.
+    fn stop_connecting(&mut self, out: &mut Vec<Output>) -> Vec<OsdId> {
+        let osds: Vec<OsdId> = self.sessions.iter().filter(|(_, s)| s.conn.is_none()).map(|(osd, _)| *osd).collect();
+        for osd in &osds {
+            out.push(Output::ClosePeer { via: self.via, addrs: self.sessions[osd].addrs.clone() });
+            self.drop_session(*osd);
+        }
+        osds
     }
 
     /// Whether the owner must ask a monitor for its newest epoch, and then call [`Self::asked_latest`].
@@ -349,7 +375,7 @@ impl Objecter {
 
     /// An outgoing connection is open.
     pub fn connected(&mut self, conn: ConnId, peer: &Peer) {
-        let Some(osd) = osd_of(peer.name) else { return };
+        let Some(osd) = osd_of(peer.name).filter(|osd| !self.abandoned.contains(osd)) else { return };
         self.conns.insert(conn, (osd, peer.addrs.clone()));
         if let Some(session) = self.sessions.get_mut(&osd).filter(|s| s.addrs == peer.addrs) {
             session.conn = Some(conn);
@@ -424,7 +450,7 @@ impl Objecter {
             return self.submit_again(tid, out);
         }
         if reply.result == -errno::EBLOCKLISTED {
-            return self.fail_for_good();
+            return self.fail_for_good(out);
         }
         self.silence.answered(pending.submitted_at);
         let done = OpReply { result: reply.result, version: reply.user_version, ops: reply.ops };
@@ -483,7 +509,10 @@ impl Objecter {
     pub fn wake(&mut self, now: Now, out: &mut Vec<Output>) {
         while let Some(timer) = self.timers.pop_due(now.mono) {
             match timer {
-                Timer::Retry(_) => self.send_unsent(out),
+                Timer::Retry(osd) => {
+                    self.abandoned.remove(&osd);
+                    self.send_unsent(out);
+                }
                 Timer::Deadline(tid) => self.finish(tid, OpReply::failed(errno::ETIMEDOUT)),
             }
         }
@@ -560,5 +589,24 @@ mod tests {
             _ => None,
         };
         assert_eq!(out.into_iter().filter_map(snaps).collect::<Vec<_>>(), [[2]]);
+    }
+
+    #[test]
+    fn a_read_of_a_snapshot_is_sent_again_when_the_backoff_for_its_head_ends() {
+        let (mut objecter, mut out) = (Objecter::new(Endpoint::Public, 7, None), vec![]);
+        objecter.set_ready(&mut out);
+        objecter.advance(Arc::new(first_map(|_| ())), false, &mut out);
+        objecter.connected(ConnId(1), &peer(EntityName::osd(0)));
+        let read = ObjectOp { snap: 3, ..ObjectOp::new(1, "o").stat() };
+        objecter.submit(Now { mono: Duration::from_secs(1), wall: UTime::default() }, read, &mut out);
+        let Some(Output::Send { msg: Message { body: Body::MOSDOp(sent), .. }, .. }) = out.pop() else {
+            panic!("no read")
+        };
+        let (pgid, head) = (sent.pgid, sent.hobj.head());
+        for op in [BackoffOp::Block, BackoffOp::Unblock] {
+            let backoff = MOSDBackoff { pgid, map_epoch: 1, op, id: 1, begin: head.clone(), end: head.clone() };
+            objecter.backoff(ConnId(1), backoff, &mut out);
+        }
+        assert!(matches!(out.last(), Some(Output::Send { msg: Message { body: Body::MOSDOp(_), .. }, .. })), "{out:?}");
     }
 }

@@ -14,8 +14,9 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// If begin and end are equal, the range is that object.
+    /// If begin and end are equal, the range is that object. Its clones go with it.
     pub fn covers(&self, pgid: SpgId, oid: &HObject) -> bool {
+        let oid = &oid.head();
         self.pgid == pgid && *oid >= self.begin && (*oid < self.end || *oid == self.begin)
     }
 }

@@ -22,6 +22,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 pub(crate) struct Silence {
     /// Identifies us on the blocklist.
     nonce: u32,
+    /// A client that only reads owns nothing that another one could have taken over.
+    has_written: bool,
     state: State,
 }
 
@@ -42,18 +44,24 @@ enum State {
 
 impl Silence {
     pub fn new(nonce: u32) -> Self {
-        Self { nonce, state: State::New }
+        Self { nonce, has_written: false, state: State::New }
     }
 
-    /// To be called before each input is handled.
-    pub fn check(&mut self, now: Now) {
+    pub fn writes(&mut self) {
+        self.has_written = true;
+    }
+
+    /// To be called before each input is handled. Returns whether the silence has become too long just now.
+    pub fn check(&mut self, now: Now) -> bool {
         if let State::Served(at) | State::Asked(_, at) | State::NeedsMap(_, at) = self.state
             // The monotonic clock stands still while the machine is suspended.
             && (now.mono.saturating_sub(at.mono) > SILENCE_MAX
                 || now.wall.to_duration().saturating_sub(at.wall.to_duration()) > SILENCE_MAX)
         {
             self.state = State::TooLong;
+            return true;
         }
+        false
     }
 
     /// Writes must wait.
@@ -102,7 +110,8 @@ impl Silence {
     pub fn is_blocklisted(&self, map: &OsdMap, skipped: bool) -> bool {
         // The address is ours if the nonce is, which is random. Only our peers know which IP address they see.
         let is_ours = |nonce: u32| nonce != 0 && nonce == self.nonce;
-        (skipped && self.holds_writes()) || map.blocklist.entries.keys().any(|addr| is_ours(addr.nonce))
+        (skipped && self.has_written && self.holds_writes())
+            || map.blocklist.entries.keys().any(|addr| is_ours(addr.nonce))
     }
 }
 
@@ -166,7 +175,7 @@ mod tests {
         }
 
         fn reset(&mut self, now: Now) -> usize {
-            self.0.check_silence(now);
+            self.0.check_silence(now, &mut Vec::new());
             sent(|out| self.0.reset(now, CONN, out))
         }
 
@@ -235,7 +244,7 @@ mod tests {
         let mut client = Writer::new();
         assert_eq!(client.reset(at(2 * HOUR)), 0);
         client.0.asked_latest(at(2 * HOUR), 8);
-        client.0.check_silence(at(4 * HOUR));
+        client.0.check_silence(at(4 * HOUR), &mut Vec::new());
         assert_eq!(sent(|out| client.0.latest(8, 1, out)), 0);
         assert_eq!(client.latest(at(4 * HOUR), 1), 1);
     }
@@ -246,5 +255,23 @@ mod tests {
         client.answer(-EBLOCKLISTED);
         assert_eq!(client.write(at(2 * HOUR)), 0);
         assert_eq!(client.results(), [-EBLOCKLISTED; 2]);
+    }
+
+    #[test]
+    fn a_write_that_has_waited_too_long_for_a_connection_is_taken_back() {
+        let mut client = Writer::new();
+        assert_eq!(client.reset(at(60)), 1);
+        let mut out = Vec::new();
+        client.0.check_silence(at(2 * HOUR), &mut out);
+        assert!(matches!(&out[..], [Output::ClosePeer { .. }]), "{out:?}");
+        assert_eq!(sent(|out| client.0.wake(at(2 * HOUR + 1), out)), 0);
+        assert_eq!(client.latest(at(2 * HOUR + 1), 1), 1);
+    }
+
+    #[test]
+    fn a_client_that_has_only_read_may_miss_maps() {
+        let mut silence = Silence::new(NONCE);
+        silence.answered(at(1));
+        assert!(silence.check(at(HOUR)) && !silence.is_blocklisted(&map(900, &[]), true));
     }
 }

@@ -8,8 +8,8 @@ use rados::{ObjectOp, OpReply, Reply, Request};
 use rbd::{Cluster, Errno, Pool};
 use serde_json::Value;
 use sorted::SortedMap;
-use types::PoolId;
 use types::errno::{EIO, ENOENT, EOPNOTSUPP};
+use types::{PoolId, osd_flag};
 
 /// Entries per request.
 const PAGE: u64 = 128;
@@ -52,12 +52,15 @@ pub fn omap(pool: &Pool, oid: &str) -> Result<SortedMap<String, String>, Errno> 
     }
 }
 
+/// Also in a full pool, because tasks and schedules are small, and may be there to free space.
 pub fn set_key(pool: &Pool, oid: &str, key: &str, value: &str) -> Result<(), Errno> {
-    run(pool, object(pool, oid).omap_set([(key.as_bytes(), value.as_bytes())])).map(drop)
+    let op = object(pool, oid).omap_set([(key.as_bytes(), value.as_bytes())]);
+    run(pool, op.with_flags(osd_flag::FULL_FORCE)).map(drop)
 }
 
 pub fn remove_keys<'a>(pool: &Pool, oid: &str, keys: impl IntoIterator<Item = &'a str>) -> Result<(), Errno> {
-    match run(pool, object(pool, oid).omap_rm_keys(keys.into_iter().map(str::as_bytes))) {
+    match run(pool, object(pool, oid).omap_rm_keys(keys.into_iter().map(str::as_bytes)).with_flags(osd_flag::FULL_TRY))
+    {
         Err(ENOENT) => Ok(()),
         done => done.map(drop),
     }
