@@ -4,14 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use serde_json::json;
 use store::{Contents, Superblock};
 use types::{Uuid, error_chain};
 
 use super::add::{has_other_store, other_host};
 use super::faster;
-use crate::dir::{ClusterDir, Daemon, write_file};
+use crate::dir::{ClusterDir, Daemon, is_same, write_file};
 use crate::host::{Cluster, drain, purge, service};
-use crate::{interrupt, lock, osd_folder};
+use crate::{interrupt, lock, osd_folder, tools};
 
 /// The files of an OSD in a folder that it was given.
 const FILES: [&str; 5] = ["store", "keyring", "block", "ready", "uuid"];
@@ -29,9 +30,7 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         say!("{osd} runs on {host}, where its disk is now; only its folder here was removed");
         return Ok(());
     }
-    if let Some(uuid) = uuid_of(dir, id)
-        && has_other_store(&mut cluster, id, &uuid.to_string())?
-    {
+    if has_successor(dir, &mut cluster, id)? {
         service::remove(dir, &daemon)?;
         detach(dir, &daemon)?;
         say!("the cluster has another {osd} by now; only the folder of the old one was removed");
@@ -80,9 +79,22 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     Ok(())
 }
 
-/// Refuses an OSD whose own folder has the store of another one, which would be deleted with it.
+/// Refuses an OSD whose folder has the store of another one, unless it only links to a place that has been given to that one.
 pub(super) fn check_folder(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
-    if dir.data(osd).is_symlink() { Ok(()) } else { check_store(dir, osd) }
+    let data = dir.data(osd);
+    let is_reused = dir.daemons()?.iter().any(|other| other != osd && is_same(&dir.data(other), &data));
+    if is_reused && data.is_symlink() { Ok(()) } else { check_store(dir, osd) }
+}
+
+/// Whether the OSD that has this number now is another one than that of this host.
+fn has_successor(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<bool> {
+    if let Some(uuid) = uuid_of(dir, id) {
+        return has_other_store(cluster, id, &uuid.to_string());
+    }
+    // Nothing here says any more which one it was.
+    let found = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}));
+    Ok(found
+        .is_ok_and(|found| found["host"].as_str().is_some_and(|host| !host.is_empty() && host != tools::hostname())))
 }
 
 /// Checks that the store in an OSD's folder is not another one's: file systems may have been mounted in other places.
@@ -174,6 +186,21 @@ mod tests {
         let refused = rm(&dir, "osd.3", true).map_err(|e| e.to_string());
         let _ = fs::remove_dir_all(&root);
         assert!(refused.as_ref().is_err_and(|why| why.contains("belongs to daemon osd.4")), "{refused:?}");
+    }
+
+    #[test]
+    fn a_link_to_the_store_of_another_osd_is_removed_only_if_that_one_uses_the_place() {
+        let (root, dir) = host("reused");
+        let (place, meta) = (root.join("mnt"), [("daemon".to_owned(), "osd.5".to_owned())].into());
+        Store::mkfs(&place.join("store"), &Geometry::new(Uuid::default(), 64 << 20), meta).expect("it is empty");
+        let is_removable = [3, 5].map(|osd| {
+            let data = dir.data(&Daemon::Osd(osd));
+            fs::create_dir_all(data.parent().expect("a folder")).expect("there is space");
+            std::os::unix::fs::symlink(&place, data).expect("there is space");
+            check_folder(&dir, &Daemon::Osd(3)).is_ok()
+        });
+        let _ = fs::remove_dir_all(&root);
+        assert_eq!(is_removable, [false, true]);
     }
 
     #[test]
