@@ -178,7 +178,7 @@ pub(super) fn run(ctx: &mut Ctx) -> Result<()> {
     Ok(())
 }
 
-/// How many requests of a connection have been read, and how many answered.
+/// How many requests of a connection have been read, and how many replies are ready.
 #[derive(Default)]
 struct Counts {
     requests: AtomicU64,
@@ -223,11 +223,12 @@ fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::R
                     let others: Vec<_> = connections().iter().map(|(n, open)| (*n, open.watch(is_tcp))).collect();
                     let counts = Arc::new(Counts::default());
                     connections().insert(n, Open { stream: copy, counts: counts.clone() });
-                    let wait_for_lost = move || {
-                        while others.iter().any(|(n, may_be_lost)| connections().get(n).is_some_and(may_be_lost)) {
-                            std::thread::sleep(POLL / 10);
-                        }
+                    let is_any_lost = move || {
+                        let check = || others.iter().any(|(n, is_lost)| connections().get(n).is_some_and(is_lost));
+                        // A reply that was ready just now needs a moment to reveal it.
+                        !export.is_read_only && !others.is_empty() && (check() | after_a_moment(check))
                     };
+                    let wait_for_lost = move || while is_any_lost() {};
                     scope.spawn(move || {
                         // An error of one connection does not stop the server.
                         if let Err(e) = serve_connection(stream, image, export, &counts, wait_for_lost) {
@@ -250,6 +251,11 @@ fn serve(listener: &Listener, image: &Arc<Image>, export: &Export) -> std::io::R
         connections().values().for_each(|open| open.stream.shutdown(Shutdown::Both));
         ended
     })
+}
+
+fn after_a_moment(check: impl Fn() -> bool) -> bool {
+    std::thread::sleep(POLL / 10);
+    check()
 }
 
 fn serve_connection(
@@ -309,10 +315,10 @@ fn work(
                 (reply.failed(errno), Vec::new())
             }
         };
+        counts.replies.fetch_add(1, Ordering::SeqCst);
         let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
         // The reading thread notices a closed connection.
         let _ = answers.write_all(&head).and_then(|()| answers.write_all(&data));
-        counts.replies.fetch_add(1, Ordering::SeqCst);
     }
 }
 
