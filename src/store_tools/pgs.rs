@@ -20,6 +20,12 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
     }
     let origin = Offline::open(store)?.origin(id)?;
     let unfinished = file.with_added_extension("unfinished");
+    if unfinished.exists() {
+        bail!(
+            "{} exists: another export is writing it, or was interrupted; in that case remove it",
+            unfinished.display()
+        );
+    }
     let out = File::create_new(&unfinished).with_context(|| format!("cannot create {}", unfinished.display()))?;
     let result = write(store, origin, out, skip_unreadable);
     match &result {
