@@ -526,14 +526,25 @@ def images_can_be_removed_from_a_pool_that_has_reached_its_quota(t: Context) -> 
     for name in 'one', 'two':
         t.clients.run(t.binary, 'rbd', '-p', images.pool, 'import', '--no-progress', '-', name, data=b'x' * MIB)
     images.ours('snap', 'create', 'one@s')
-    t.clients.ceph('osd', 'pool', 'set-quota', images.pool, 'max_bytes', 1000)
-    t.clients.wait('the quota', lambda: any(
-        pool['pool_name'] == images.pool and 'full_quota' in pool['flags_names']
-        for pool in t.clients.json('osd', 'pool', 'ls', 'detail')), 60)
-    images.ours('snap', 'purge', 'one')
-    images.ours('rm', 'one')
-    t.clients.ceph('rbd', 'task', 'add', 'remove', images.pool + '/two')
-    t.clients.wait('the task', lambda: images.ours('ls').text == '', 30)
+    images.debian('clone', '--rbd-default-clone-format', '2', 'one@s', images.pool + '/clone')
+    images.ours('resize', '--size', '8M', 'two')
+    images.ours('lock', 'add', 'two', 'mine')
+    with served(images, 'one') as path:
+        assert Nbd(path).ask(Nbd.WRITE, 0, data=b'owned') == (0, b'')
+        t.clients.ceph('osd', 'pool', 'set-quota', images.pool, 'max_bytes', 1000)
+        t.clients.wait('the quota', lambda: any(
+            pool['pool_name'] == images.pool and 'full_quota' in pool['flags_names']
+            for pool in t.clients.json('osd', 'pool', 'ls', 'detail')), 60)
+        # The first task cannot succeed now, but does not keep the second from running.
+        for task in 'flatten', 'remove':
+            t.clients.ceph('rbd', 'task', 'add', task, images.pool + '/clone')
+        t.clients.wait('the task', lambda: 'clone' not in images.ours('ls').text, 30)
+        images.ours('snap', 'purge', 'one')
+    [lock] = json.loads(images.ours('lock', 'ls', 'two', '--format', 'json').text)
+    images.ours('lock', 'rm', 'two', lock['id'], lock['locker'])
+    images.ours('resize', '--size', '2M', '--allow-shrink', 'two')
+    for name in 'one', 'two':
+        images.ours('rm', name)
     t.clients.ceph('osd', 'pool', 'set-quota', images.pool, 'max_bytes', 0)
 
 

@@ -293,7 +293,7 @@ impl Client {
         for epoch in first.max(before + 1)..=last {
             let have = self.map().epoch;
             // OSDs skip maps that the monitors still have, and we need to know whether any has blocklisted us.
-            if epoch != have + 1 && self.objecter.holds_writes() && self.mon.conn() != Some(conn) {
+            if epoch != have + 1 && self.objecter.needs_each_map() && self.mon.conn() != Some(conn) {
                 break;
             }
             let incremental = m.incremental_maps.get(&epoch).filter(|_| epoch == have + 1 && have > 0);

@@ -271,9 +271,9 @@ impl Objecter {
         }
     }
 
-    /// Whether writes wait for proof that we have not been blocklisted.
-    pub fn holds_writes(&self) -> bool {
-        self.silence.holds_writes()
+    /// Whether a missing map would end this client, because it may have blocklisted us.
+    pub fn needs_each_map(&self) -> bool {
+        self.silence.needs_each_map()
     }
 
     /// Takes back the operations that wait for a connection. The messenger would send them whenever it gets one.

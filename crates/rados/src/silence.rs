@@ -69,6 +69,10 @@ impl Silence {
         !matches!(self.state, State::New | State::Served(_))
     }
 
+    pub fn needs_each_map(&self) -> bool {
+        self.has_written && self.holds_writes()
+    }
+
     /// An OSD has carried out a request that was made at this time.
     pub fn answered(&mut self, asked_at: Now) {
         match self.state {
@@ -110,8 +114,7 @@ impl Silence {
     pub fn is_blocklisted(&self, map: &OsdMap, skipped: bool) -> bool {
         // The address is ours if the nonce is, which is random. Only our peers know which IP address they see.
         let is_ours = |nonce: u32| nonce != 0 && nonce == self.nonce;
-        (skipped && self.has_written && self.holds_writes())
-            || map.blocklist.entries.keys().any(|addr| is_ours(addr.nonce))
+        (skipped && self.needs_each_map()) || map.blocklist.entries.keys().any(|addr| is_ours(addr.nonce))
     }
 }
 

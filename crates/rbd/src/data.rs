@@ -48,10 +48,9 @@ impl Change {
             Self::Write { data, .. } if self.covers(object_size) => op.write_full(data.clone()),
             Self::Write { offset, data } => op.write(*offset, data.clone()),
             Self::Zero(_) if self.covers(object_size) && !has_parent => op.remove(),
-            Self::Zero(range) if range.end >= object_size => {
-                let op = if range.start == 0 { op.create(false) } else { op };
-                op.truncate(range.start)
-            }
+            Self::Zero(_) if self.covers(object_size) => op.create(false).truncate(0),
+            // At the end of an object, the OSD truncates it. Unlike `truncate`, that never makes it longer, which a full pool
+            // would refuse.
             Self::Zero(range) => op.zero(range.start, range.end - range.start),
             Self::CopyUp => op,
         }

@@ -91,7 +91,8 @@ pub fn unlock(pool: &Pool, oid: &str, cookie: &str) -> Result<()> {
         e.string(NAME);
         e.string(cookie);
     });
-    pool.run(pool.object(oid).call("lock", "unlock", &input, true)).map(drop)
+    // Whoever frees space in a full pool needs the lock first.
+    pool.to_free_space().run(pool.object(oid).call("lock", "unlock", &input, true)).map(drop)
 }
 
 /// Breaks another client's lock.
@@ -104,7 +105,7 @@ pub fn break_lock(pool: &Pool, oid: &str, who: EntityName, cookie: &str) -> Resu
         e.put(&who);
         e.string(cookie);
     });
-    pool.run(pool.object(oid).call("lock", "break_lock", &input, true)).map(drop)
+    pool.to_free_space().run(pool.object(oid).call("lock", "break_lock", &input, true)).map(drop)
 }
 
 /// The input of `assert_locked`: the operation fails unless we hold the object's lock, without cookie and tag.

@@ -187,17 +187,22 @@ pub fn purge_trash(
 /// Checks that the image can be removed, and removes snapshots in the trash that are no longer needed. ECHILD if only clones
 /// prevent the removal.
 fn check(image: &Image) -> Result<()> {
-    let mut state = image.writable_state_mut().map_err(|errno| if errno == EROFS { EBUSY } else { errno })?;
-    if mirror::uses_journal(&image.meta, &image.id, &state.header)? {
-        // The other clusters learn of the removal from the journal.
-        return Err(EOPNOTSUPP);
-    }
-    if !state.header.snaps.values().all(Snap::is_in_trash) {
-        return Err(ENOTEMPTY);
-    }
+    let check_unused = |header: &Header| {
+        if mirror::uses_journal(&image.meta, &image.id, header)? {
+            // The other clusters learn of the removal from the journal.
+            return Err(EOPNOTSUPP);
+        }
+        if !header.snaps.values().all(Snap::is_in_trash) {
+            return Err(ENOTEMPTY);
+        }
+        if image.is_used_by_others()? { Err(EBUSY) } else { Ok(()) }
+    };
+    // An owner whose writes wait for space would not release the lock.
     if image.is_used_by_others()? {
-        return Err(EBUSY);
+        check_unused(&image.header()?)?;
     }
+    let mut state = image.writable_state_mut().map_err(|errno| if errno == EROFS { EBUSY } else { errno })?;
+    check_unused(&state.header)?;
     if group_of(&image.meta, &image.header_object())?.is_some() {
         return Err(EMLINK);
     }

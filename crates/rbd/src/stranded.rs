@@ -82,7 +82,7 @@ impl Stranded {
         match self.remedy {
             Remedy::Restore => restore(&self.image, self.state),
             Remedy::Forget => remove::finish(&pool.to_free_space(), id, &crate::quiet),
-            Remedy::Move => remove::set_state(pool, id, state::NORMAL, state::MOVING),
+            Remedy::Move => remove::set_state(&pool.to_free_space(), id, state::NORMAL, state::MOVING),
             Remedy::EndMigration => {
                 let header = self.image.header_object();
                 pool.change(&header, "migration_remove", &[]).or_else(missing_is_fine)?;

@@ -55,7 +55,7 @@ pub fn omap(pool: &Pool, oid: &str) -> Result<SortedMap<String, String>, Errno> 
 /// Also in a full pool, because tasks and schedules are small, and may be there to free space.
 pub fn set_key(pool: &Pool, oid: &str, key: &str, value: &str) -> Result<(), Errno> {
     let op = object(pool, oid).omap_set([(key.as_bytes(), value.as_bytes())]);
-    run(pool, op.with_flags(osd_flag::FULL_FORCE)).map(drop)
+    run(pool, op.with_flags(osd_flag::FULL_FORCE | osd_flag::FULL_TRY)).map(drop)
 }
 
 pub fn remove_keys<'a>(pool: &Pool, oid: &str, keys: impl IntoIterator<Item = &'a str>) -> Result<(), Errno> {

@@ -437,7 +437,8 @@ impl Worker {
     }
 
     fn run_task(&self, task: &Task, progress: rbd::Progress<'_>) -> std::result::Result<(), Errno> {
-        let pool = self.pool(task.pool, &task.refs.nspace)?;
+        // A task that needs space fails and is tried again later, so that those behind it can free some.
+        let pool = self.pool(task.pool, &task.refs.nspace)?.to_free_space();
         let name = |name: &Option<String>| name.clone().ok_or(EINVAL);
         // Unlike Ceph, we leave an image alone that has got the name since the task was added.
         let is_other = |id: &str| task.refs.id.as_ref().is_some_and(|ours| ours != id);
