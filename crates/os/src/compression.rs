@@ -1,18 +1,7 @@
 //! How a pool's data is compressed: its `compression_*` options, or else `bluestore_compression_*`.
 
 use sorted::SortedMap;
-use types::PoolId;
-
-/// The hints of `set-alloc-hint` that concern compression (Ceph: `CEPH_OSD_ALLOC_HINT_FLAG_*`).
-mod hint {
-    pub const RANDOM_WRITE: u32 = 1 << 1;
-    pub const SEQUENTIAL_READ: u32 = 1 << 2;
-    pub const RANDOM_READ: u32 = 1 << 3;
-    pub const APPEND_ONLY: u32 = 1 << 4;
-    pub const IMMUTABLE: u32 = 1 << 5;
-    pub const COMPRESSIBLE: u32 = 1 << 8;
-    pub const INCOMPRESSIBLE: u32 = 1 << 9;
-}
+use types::{PoolId, alloc_hint};
 
 /// Which data is compressed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -93,13 +82,13 @@ impl Compression {
         let has = |flags| hints & flags != 0;
         let compresses = match self.mode {
             CompressionMode::None => false,
-            CompressionMode::Passive => has(hint::COMPRESSIBLE),
-            CompressionMode::Aggressive => !has(hint::INCOMPRESSIBLE),
+            CompressionMode::Passive => has(alloc_hint::COMPRESSIBLE),
+            CompressionMode::Aggressive => !has(alloc_hint::INCOMPRESSIBLE),
             CompressionMode::Force => true,
         };
-        let in_order = has(hint::SEQUENTIAL_READ)
-            && has(hint::APPEND_ONLY | hint::IMMUTABLE)
-            && !has(hint::RANDOM_READ | hint::RANDOM_WRITE);
+        let in_order = has(alloc_hint::SEQUENTIAL_READ)
+            && has(alloc_hint::APPEND_ONLY | alloc_hint::IMMUTABLE)
+            && !has(alloc_hint::RANDOM_READ | alloc_hint::RANDOM_WRITE);
         compresses.then_some(if in_order { self.max_blob_size } else { self.min_blob_size })
     }
 }
@@ -115,13 +104,13 @@ mod tests {
             Compression { mode, algorithm, required_ratio: 0.875, min_blob_size: 1, max_blob_size: 2 }.blob_size(hints)
         };
         use CompressionMode::{Aggressive, Force, None as Never, Passive};
-        let (yes, no) = (hint::COMPRESSIBLE, hint::INCOMPRESSIBLE);
+        let (yes, no) = (alloc_hint::COMPRESSIBLE, alloc_hint::INCOMPRESSIBLE);
         assert_eq!([0, yes, no].map(|hints| size(Never, hints)), [None; 3]);
         assert_eq!([0, yes, no].map(|hints| size(Passive, hints)), [None, Some(1), None]);
         assert_eq!([0, yes, no].map(|hints| size(Aggressive, hints)), [Some(1), Some(1), None]);
         assert_eq!([0, yes, no].map(|hints| size(Force, hints)), [Some(1); 3]);
-        let in_order = hint::SEQUENTIAL_READ | hint::IMMUTABLE;
-        let all = [in_order, hint::SEQUENTIAL_READ, in_order | hint::RANDOM_READ];
+        let in_order = alloc_hint::SEQUENTIAL_READ | alloc_hint::IMMUTABLE;
+        let all = [in_order, alloc_hint::SEQUENTIAL_READ, in_order | alloc_hint::RANDOM_READ];
         assert_eq!(all.map(|hints| size(Force, hints)), [Some(2), Some(1), Some(1)]);
     }
 }

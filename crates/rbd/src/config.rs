@@ -3,16 +3,13 @@
 use denc::{ByteStr, to_bytes};
 use rados::{Reply, Request};
 use sorted::SortedMap;
+use types::alloc_hint::{COMPRESSIBLE, INCOMPRESSIBLE};
 use types::errno::{ENOENT, EPERM};
 
 use crate::clone::metadata_of;
 use crate::cluster::{Pool, Result};
 use crate::header::object_name;
 use crate::image::Image;
-
-/// Ceph: `CEPH_OSD_ALLOC_HINT_FLAG_*`.
-const COMPRESSIBLE: u32 = 1 << 8;
-const INCOMPRESSIBLE: u32 = 1 << 9;
 
 /// See the module documentation.
 #[derive(Debug)]

@@ -73,7 +73,7 @@ pub use op_reply::{
     CloneInfo, ListObject, NotifyReplies, ObjListSnapResponse, ObjListWatchResponse, ObjectCopyCursor, ObjectCopyData,
     PgLsResponse, PgNlsResponse, WatchItem,
 };
-pub use osd_op::{OpArgs, OsdOp, op, op_flag, osd_flag};
+pub use osd_op::{OpArgs, OsdOp, alloc_hint, op, op_flag, osd_flag};
 pub use osd_stat::{HbPing, ObjectStorePerfStat, OsdStat, PingTimes, Pow2Hist, StoreStatfs};
 pub use past_intervals::{CompactInterval, PastIntervals, PgInterval};
 pub use pg_info::{PgFastInfo, PgHistory, PgInfo, PgLease, PgLeaseAck, PgNotify, PgQuery, PgQueryKind};

@@ -166,6 +166,17 @@ flag_bits! {
     RETURNVEC = 26, "returnvec";
 }
 
+/// The hints of `set-alloc-hint` that concern compression (Ceph: `CEPH_OSD_ALLOC_HINT_FLAG_*`).
+pub mod alloc_hint {
+    pub const RANDOM_WRITE: u32 = 1 << 1;
+    pub const SEQUENTIAL_READ: u32 = 1 << 2;
+    pub const RANDOM_READ: u32 = 1 << 3;
+    pub const APPEND_ONLY: u32 = 1 << 4;
+    pub const IMMUTABLE: u32 = 1 << 5;
+    pub const COMPRESSIBLE: u32 = 1 << 8;
+    pub const INCOMPRESSIBLE: u32 = 1 << 9;
+}
+
 flag_bits! {
     /// `CEPH_OSD_OP_FLAG_*`: flags of one op.
     op_flag;
