@@ -195,7 +195,7 @@ pub struct FrameReader {
 pub(crate) struct ReadSize(usize);
 
 const READ_FIRST: usize = 4 * 1024;
-const READ_MAX: usize = 64 * 1024;
+pub(crate) const READ_MAX: usize = 64 * 1024;
 /// With less space than this, a read is not worth its cost.
 const READ_MIN: usize = 8 * 1024;
 /// The most space for the rest of a frame, unless as much has arrived already.
@@ -222,6 +222,15 @@ impl ReadSize {
             buf.reserve(self.0);
         }
     }
+}
+
+/// Takes the first `n` bytes. A large frame takes its memory with it, which an idle connection would otherwise keep.
+pub(crate) fn split_frame(buf: &mut BytesMut, n: usize) -> BytesMut {
+    let frame = buf.split_to(n);
+    if n > READ_MAX && buf.len() <= READ_MAX {
+        *buf = BytesMut::from(&buf[..]);
+    }
+    frame
 }
 
 /// From this size on, the data of a message is received at the alignment that the sender asks for. A store can then write
@@ -272,6 +281,8 @@ impl FrameReader {
         let must_grow = missing > self.buf.capacity() - self.buf.len();
         match self.large_data().filter(|_| must_grow && missing <= GROW_MAX) {
             Some((data_at, place)) => self.buf = aligned_buffer(&self.buf, missing, data_at, place),
+            // Nobody gets much memory before the handshake is over by merely announcing a frame.
+            None if self.record.is_some() => self.read_size.make_room(&mut self.buf, missing.min(READ_MAX)),
             None => self.read_size.make_room(&mut self.buf, missing),
         }
         &mut self.buf
@@ -336,7 +347,7 @@ impl FrameReader {
     }
 
     fn take(&mut self, n: usize) -> Bytes {
-        let bytes = self.buf.split_to(n).freeze();
+        let bytes = split_frame(&mut self.buf, n).freeze();
         if let Some(record) = &mut self.record {
             record.extend_from_slice(&bytes);
         }
@@ -389,7 +400,7 @@ impl FrameReader {
             if self.buf.len() < rest {
                 return Ok(None);
             }
-            let rest = self.buf.split_to(rest);
+            let rest = split_frame(&mut self.buf, rest);
             (self.preamble, *head) = (None, None);
             if let Some(segments) = opener.open_rest(&first, preamble.lens(), rest)? {
                 return Ok(Some(Frame { tag: preamble.tag, segments }));
@@ -504,5 +515,28 @@ fn put_segments(tx: &mut TxQueue, segments: &[&Bytes], crcs: &mut [u8]) {
     for (segment, crc) in segments.iter().zip(crcs.chunks_exact_mut(4)) {
         crc.copy_from_slice(&crc32c(u32::MAX, segment).to_le_bytes());
         tx.put_bytes(segment);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A frame with 1 MiB, as it is sent.
+    fn large_frame(tag: Tag) -> Bytes {
+        let (mut tx, none) = (TxQueue::default(), Bytes::new());
+        put_frame(&mut tx, Codec::default(), tag, &vec![7; 1 << 20], [&none; 3]);
+        tx.take_all()
+    }
+
+    #[test]
+    fn a_connection_has_little_memory_before_and_after_a_large_frame() {
+        let (mut reader, frame) = (FrameReader::new(Limits::default()), large_frame(Tag::Hello));
+        reader.extend(&frame[..PREAMBLE]);
+        assert!(reader.next_frame().unwrap().is_none() && reader.recv_buf().capacity() <= 2 * READ_MAX);
+        reader.extend(&frame[PREAMBLE..]);
+        reader.extend(&frame[..3]);
+        assert_eq!(reader.next_frame().unwrap().unwrap().segments[0].len(), 1 << 20);
+        assert!(reader.recv_buf().capacity() <= 2 * READ_MAX && reader.peek() == &frame[..3]);
     }
 }

@@ -61,7 +61,7 @@ use types::{
 
 use crate::connection::ConnEvent;
 use crate::control::{ClientIdent, Control, FLAG_LOSSY, Hello, Reconnect, ServerIdent};
-use crate::frame::{Limits, ReadSize};
+use crate::frame::{Limits, READ_MAX, ReadSize, split_frame};
 use crate::message::Received;
 use crate::tx::TxQueue;
 
@@ -204,7 +204,9 @@ impl Connection {
     /// The buffer to read into. The next [`Self::poll_event`] handles it.
     pub fn recv_buf(&mut self) -> &mut BytesMut {
         let missing = self.partial_frame().saturating_sub(self.buf.len());
-        self.read_size.make_room(&mut self.buf, missing);
+        // Nobody gets much memory before the handshake is over by merely announcing a message.
+        let most = if matches!(self.phase, Phase::Open) { usize::MAX } else { READ_MAX };
+        self.read_size.make_room(&mut self.buf, missing.min(most));
         &mut self.buf
     }
 
@@ -574,7 +576,7 @@ impl Connection {
             return Ok(false);
         }
         self.header = None;
-        let mut body = self.buf.split_to(len).freeze();
+        let mut body = split_frame(&mut self.buf, len).freeze();
         let mut segment = |len: u32| body.split_to(len as usize);
         let (front, middle, data) = (segment(h.front_len), segment(h.middle_len), segment(h.data_len));
         let footer = Footer::parse(&body);
