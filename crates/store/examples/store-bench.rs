@@ -15,7 +15,7 @@ use os::{Coll, ObjectRead, Transaction, TxOp};
 use store::{Geometry, Options, Store, StoreEvent};
 use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid};
 
-/// As the daemons have it.
+/// What the daemons' allocator is based on.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

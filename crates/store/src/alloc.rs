@@ -157,7 +157,7 @@ impl Allocator {
     /// Allocates `n` contiguous blocks, the last ones there are before `end`: data is put as far to the front as possible.
     pub fn alloc_run(&mut self, end: Phys, n: u64) -> Option<Run> {
         let start = self.used.last_absent_run(end, n)?;
-        (start..start + n).for_each(|block| _ = self.used.insert(block));
+        self.used.change(start..start + n, true);
         self.mark_written(start + n);
         Some((start, n))
     }
@@ -181,10 +181,8 @@ impl Allocator {
     }
 
     pub fn free(&mut self, (start, count): Run) {
-        for block in start..start + count {
-            let was_used = self.used.remove(block);
-            debug_assert!(was_used, "block {block} is freed twice");
-        }
+        let freed = self.used.change(start..start + count, false);
+        debug_assert_eq!(freed, count, "blocks from {start} on are freed twice");
         // Data that was overwritten bit by bit comes free in small pieces. The last one completes a stretch.
         let end = (start + count).min(self.cursor);
         for stretch in (start / STRETCH..end.div_ceil(STRETCH)).filter(|n| self.used.is_word_empty(*n)) {

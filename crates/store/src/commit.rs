@@ -350,6 +350,7 @@ impl Committer {
             }
         }
         self.notify_progress();
+        self.shared.divide_cache();
         Ok(true)
     }
 

@@ -135,8 +135,9 @@ pub fn get_place(d: &mut Decoder, wide: bool) -> Result<Phys, DecodeError> {
 
 impl Encode for Chunk {
     fn encode(&self, e: &mut Encoder) {
-        let wide = self.places().any(|phys| u32::try_from(phys).is_err());
         let extents: Vec<&Arc<Extent>> = self.extents().collect();
+        let mut places = self.plain_places().chain(extents.iter().flat_map(|extent| extent.places()));
+        let wide = places.any(|phys| u32::try_from(phys).is_err());
         let flag = |set: bool, flag: u8| if set { flag } else { 0 };
         e.u8(self.0.len() as u8 | flag(wide, WIDE) | flag(!extents.is_empty(), PACKED));
         if !extents.is_empty() {

@@ -3,8 +3,8 @@
 //! A clone has the same blocks as its source: no data is copied. Each block then has an owner more, and becomes free when
 //! the last of them gives it up.
 //!
-//! Invariant: the table `shared` has a row for each group of [`GROUP`] blocks of which any has more than one owner, and
-//! [`SharedBlocks`] has the same blocks in memory. A block that neither lists has one owner or is free.
+//! Invariant: the table `shared` has a row for each group of [`GROUP`] blocks of which any has more than one owner. A
+//! block that it does not list has one owner or is free.
 
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use sorted::SortedMap;
@@ -98,28 +98,6 @@ impl Decode for Owners {
             owners.put(further, set);
         }
         Ok(owners)
-    }
-}
-
-/// The blocks of the whole disk that have more than one owner, a bit each. Memory is only used where there are any.
-#[derive(Debug)]
-pub struct SharedBlocks(Vec<u128>);
-
-impl SharedBlocks {
-    /// None of `blocks` is shared.
-    pub fn new(blocks: u64) -> Self {
-        Self(vec![0; blocks.div_ceil(GROUP) as usize])
-    }
-
-    pub fn contains(&self, phys: Phys) -> bool {
-        let (group, bit) = place(phys);
-        self.0.get(group as usize).is_some_and(|set| set & bit != 0)
-    }
-
-    /// Sets the shared blocks of a group; `false` if the disk is too small for it.
-    pub fn set(&mut self, group: u32, blocks: u128) -> bool {
-        let found = self.0.get_mut(group as usize);
-        found.map(|set| *set = blocks).is_some()
     }
 }
 

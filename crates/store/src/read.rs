@@ -291,7 +291,7 @@ impl Shared {
         let Some(mut now) = plan()? else { return Ok(None) };
         let mut has_failed = false;
         loop {
-            let mut buf = self.buffers.take(now.bytes());
+            let mut buf = ReadBuffer::new(now.bytes());
             let Err((i, why)) = self.read_blocks(&now.blocks, from, &mut buf.buf) else {
                 return Ok(Some(now.cut(buf)));
             };
@@ -311,7 +311,7 @@ impl Shared {
         let state = self.read_state();
         let Some(key) = state.key_in(coll, oid) else { return Some(None) };
         let Some(plan) = self.plan(&state, &key, off, len).ok()? else { return Some(None) };
-        let mut buffer = self.buffers.take(plan.bytes());
+        let mut buffer = ReadBuffer::new(plan.bytes());
         let buf = &mut buffer.buf;
         let mut unpacked = 0;
         for run in contiguous_runs(&plan.blocks) {

@@ -1,10 +1,10 @@
 //! What opening a store does: replays the log, and computes from the rows what is kept in memory.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use os::Coll;
-use sorted::SortedMap;
 
 use crate::alloc::{Allocator, Phys};
 use crate::chunk_map::CountedOwners;
@@ -14,7 +14,7 @@ use crate::key_filter::KeyFilter;
 use crate::kv::{KvBase, Table};
 use crate::onode::{BLOCK, Chunk, Onode, parse_chunk_key};
 use crate::overlay::{Layers, Overlay};
-use crate::owners::{GROUP, Owners, SharedBlocks, parse_group_key, place};
+use crate::owners::{GROUP, Owners, parse_group_key, place};
 use crate::raw;
 use crate::read::decode_row;
 use crate::record::{Meta, decode_meta};
@@ -94,7 +94,6 @@ pub fn recover(devices: &Devices, base: &dyn KvBase, superblock: &Superblock) ->
 /// What is kept in memory about the blocks and objects of a store.
 pub struct Claimed {
     pub alloc: Allocator,
-    pub shared: SharedBlocks,
     /// The filter of existing objects, if they were all seen.
     pub present: Option<KeyFilter>,
     /// The space used by pools.
@@ -124,25 +123,29 @@ pub fn find_blocks(devices: &Devices, layers: &Layers, size: u64) -> Result<Clai
         assert_eq!(sums[0], sums[1], "the checkpoint has the space of all objects: {:?}, {space:?}", counted.space);
     }
     let alloc = Allocator::with(size / BLOCK, used).ok_or(OpenError::BlocksBeyondEnd)?;
-    let mut shared = SharedBlocks::new(size / BLOCK);
-    layers.scan_all::<OpenError>(Table::Shared, &mut |key, row| {
-        let owners: Owners = decode_row(Table::Shared, row.clone())?;
-        let known = parse_group_key(key).filter(|group| shared.set(*group, owners.blocks()));
-        known.map(drop).ok_or_else(|| OpenError::BadRow(format!("shared blocks {key:02x?}")))
+    Ok(Claimed { alloc, present: None, space })
+}
+
+/// Whether any block has more than one owner.
+pub fn has_shared_blocks(layers: &Layers) -> Result<bool, OpenError> {
+    let mut found = false;
+    layers.scan(None, Table::Shared, &[], &[0xff; 16], &mut |_, _| {
+        found = true;
+        ControlFlow::Break(())
     })?;
-    Ok(Claimed { alloc, shared, present: None, space })
+    Ok(found)
 }
 
 /// Goes through all objects to find the blocks in use.
 pub fn claim_blocks(layers: &Layers, size: u64) -> Result<Claimed, OpenError> {
     let mut alloc = Allocator::new(size / BLOCK);
-    let mut shared = SharedBlocks::new(size / BLOCK);
-    // How many further owners of a group's blocks were not found yet.
-    let mut missing: SortedMap<u32, u64> = SortedMap::new();
+    // The shared blocks of each group, and how many of their further owners were not found yet.
+    let mut shared: BTreeMap<u32, (u128, u64)> = BTreeMap::new();
     layers.scan_all::<OpenError>(Table::Shared, &mut |key, row| {
         let owners: Owners = decode_row(Table::Shared, row.clone())?;
-        let group = parse_group_key(key).filter(|group| shared.set(*group, owners.blocks()));
-        missing.insert(group.ok_or_else(|| OpenError::BadRow(format!("shared blocks {key:02x?}")))?, owners.further());
+        let group = parse_group_key(key).filter(|group| u64::from(*group) * GROUP < size / BLOCK);
+        let group = group.ok_or_else(|| OpenError::BadRow(format!("shared blocks {key:02x?}")))?;
+        shared.insert(group, (owners.blocks(), owners.further()));
         Ok(())
     })?;
     let mut present = KeyFilter::default();
@@ -151,12 +154,11 @@ pub fn claim_blocks(layers: &Layers, size: u64) -> Result<Claimed, OpenError> {
     let mut claim_places = |places: &mut dyn Iterator<Item = Phys>, owner: &dyn Fn() -> String| {
         let mut again = 0;
         for phys in places.filter(|phys| !alloc.claim(*phys)) {
-            if !shared.contains(phys) {
+            let (group, bit) = place(phys);
+            let Some((_, missing)) = shared.get_mut(&group).filter(|(blocks, _)| blocks & bit != 0) else {
                 return Err(OpenError::BadBlock { block: phys, owner: owner() });
-            }
-            let (group, _) = place(phys);
-            let left = missing.get_mut(&group).filter(|left| **left > 0);
-            *left.ok_or_else(|| miscounted(group))? -= 1;
+            };
+            *missing = missing.checked_sub(1).ok_or_else(|| miscounted(group))?;
             again += 1;
         }
         Ok(again)
@@ -186,9 +188,9 @@ pub fn claim_blocks(layers: &Layers, size: u64) -> Result<Claimed, OpenError> {
     if let Some(id) = wrong {
         return Err(OpenError::MiscountedChunks(id));
     }
-    match missing.iter().find(|(_, left)| **left > 0) {
+    match shared.iter().find(|(_, (_, missing))| *missing > 0) {
         Some((group, _)) => Err(miscounted(*group)),
-        None => Ok(Claimed { alloc, shared, present: Some(present), space: count.space }),
+        None => Ok(Claimed { alloc, present: Some(present), space: count.space }),
     }
 }
 

@@ -103,7 +103,7 @@ impl RingReads {
         let Some(file) = self.shared.devices.block.file() else { return false };
         let Some(number) = self.free.pop() else { return false };
         let len = plan.blocks.len() * BLOCK as usize;
-        let mut buffer = self.shared.buffers.take(len);
+        let mut buffer = ReadBuffer::new(len);
         let to = buffer.buf.spare_capacity_mut();
         assert!(to.len() >= len, "the buffer has room for the read");
         let read = opcode::Read::new(types::Fd(file.as_raw_fd()), to.as_mut_ptr().cast(), len as u32)

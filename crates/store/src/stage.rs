@@ -84,8 +84,6 @@ pub struct Staged {
     pub chunks: Vec<((u64, u64), Arc<Chunk>)>,
     /// The change in the space that pools use.
     pub space: Space,
-    /// Groups of blocks whose owners have changed, and the blocks that are shared now.
-    pub shared: Vec<(u32, u128)>,
 }
 
 impl Staged {
@@ -166,11 +164,10 @@ impl<'a> Stage<'a> {
         }
         let onodes = stage.slots.into_iter().map(|(key, slot)| (key, slot.onode.map(Arc::new))).collect();
         let chunks = stage.chunks.into_iter().map(|(key, (chunk, _))| (key, Arc::new(chunk))).collect();
-        let shared = stage.owners.iter().map(|(group, (owners, _))| (*group, owners.blocks())).collect();
         let Self { kv: mut changes, colls, logged, direct, space, allocated, .. } =
             Stage { slots: BTreeMap::new(), chunks: BTreeMap::new(), ..stage };
         (changes.taken, changes.space) = (allocated, space.clone());
-        Ok(Staged { changes, colls, logged, direct, onodes, chunks, space, shared })
+        Ok(Staged { changes, colls, logged, direct, onodes, chunks, space })
     }
 
     fn apply(&mut self, op: &TxOp, packed: Option<&Packed>) -> Result<()> {

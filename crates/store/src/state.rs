@@ -1,22 +1,20 @@
 //! The shared state of an open store.
 //!
 //! Lock order: `state`, then `pending` or one of the caches. Nobody waits for a disk while holding `state` for writing, except
-//! `submit` when it must read the rest of a block.
+//! `submit` when it must read metadata or the rest of a block.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use os::{Coll, ReadError, Statfs};
 use types::GHObject;
 
 use crate::alloc::Phys;
-use crate::buffers::ReadBuffers;
 use crate::device::Devices;
 use crate::key;
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
-use crate::owners::SharedBlocks;
 use crate::pack::Packer;
 use crate::raw::SharedAllocator;
 use crate::recent::{ChunkCache, OnodeCache};
@@ -32,7 +30,7 @@ pub struct Options {
     pub onode_cache_bytes: usize,
     /// Size of the cache of decoded chunks.
     pub chunk_cache_bytes: usize,
-    /// Size of the cache of metadata blocks.
+    /// Size of the cache of metadata blocks and their indexes.
     pub kv_cache_bytes: usize,
     /// An overlay that uses more memory is frozen and checkpointed.
     pub overlay_bytes: usize,
@@ -66,7 +64,8 @@ impl Default for Options {
 pub struct State {
     pub layers: Layers,
     pub alloc: SharedAllocator,
-    pub shared: SharedBlocks,
+    /// Whether the table `shared` may have rows. If not, blocks are freed without looking there.
+    pub may_share_blocks: bool,
     pub colls: BTreeMap<Coll, u32>,
     pub next_id: u64,
     /// The number of the next transaction to be submitted.
@@ -182,12 +181,13 @@ pub struct Shared {
     pub pending: Mutex<BTreeMap<Phys, Piece>>,
     onodes: Mutex<OnodeCache>,
     chunks: Mutex<ChunkCache>,
-    pub buffers: Arc<ReadBuffers>,
     pub packer: Packer,
     pub unpacked: Unpacked,
     pub failed: OnceLock<String>,
     /// Counts large writes, for [`Self::choose_cached`].
     large_writes: AtomicU32,
+    /// As last set by [`Self::set_cache_bytes`], or 0.
+    cache_bytes: AtomicUsize,
 }
 
 impl Shared {
@@ -195,7 +195,6 @@ impl Shared {
         Self {
             onodes: Mutex::new(OnodeCache::new(options.onode_cache_bytes)),
             chunks: Mutex::new(ChunkCache::new(options.chunk_cache_bytes)),
-            buffers: Arc::default(),
             packer: Packer::default(),
             unpacked: Unpacked::default(),
             devices,
@@ -207,6 +206,7 @@ impl Shared {
             pending: Mutex::default(),
             failed: OnceLock::new(),
             large_writes: AtomicU32::new(0),
+            cache_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -274,9 +274,21 @@ impl Shared {
         self.chunks.lock().unwrap_or_else(|p| p.into_inner())
     }
 
-    /// Divides memory among the caches, in the proportions of the default [`Options`]. Decoded rows get only so much, because
-    /// it takes long to free a generation of them.
+    /// Sets the memory for the caches and the map of used blocks together.
     pub fn set_cache_bytes(&self, bytes: usize) {
+        self.cache_bytes.store(bytes, Ordering::Relaxed);
+        self.divide_cache();
+    }
+
+    /// Divides what the map of used blocks leaves among the caches, in the proportions of the default [`Options`]. Decoded rows
+    /// get only so much, because it takes long to free a generation of them.
+    pub fn divide_cache(&self) {
+        let all = self.cache_bytes.load(Ordering::Relaxed);
+        if all == 0 {
+            return;
+        }
+        let bitmap = self.read_state().alloc.lock().bitmap().mem_bytes();
+        let bytes = all.saturating_sub(bitmap).max(all.min(CACHE_MIN));
         let chunks = (bytes / 7).min(CHUNK_CACHE_MAX);
         self.lock_chunks().set_max_bytes(chunks);
         self.lock_onodes().set_max_bytes(2 * chunks);
@@ -366,8 +378,10 @@ impl Shared {
 const LOW_BELOW: u64 = 1 << 30;
 /// … and below this, blocks that have been written before are reused first.
 const REUSE_BELOW: u64 = 8 << 30;
-/// See [`Shared::set_cache_bytes`].
+/// See [`Shared::divide_cache`].
 const CHUNK_CACHE_MAX: usize = 32 << 20;
+/// What the map of used blocks must leave to the caches, however large it is.
+const CACHE_MIN: usize = 28 << 20;
 /// The minimum size of the log file, unless the ring is smaller.
 const LOG_MIN: u64 = 4 << 20;
 

@@ -15,7 +15,7 @@ use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
 use crate::convert::convert;
 use crate::device::{Access, Devices, Layout};
-use crate::kv::{self, KvError};
+use crate::kv::{self, KvError, Table};
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
 use crate::pack::PackedWrites;
@@ -23,7 +23,7 @@ use crate::priority;
 use crate::raw::{self, DeviceError, DevicePaths, SharedAllocator};
 use crate::reader::Reader;
 use crate::record::{Meta, Record, encode_meta};
-use crate::recover::{Claimed, find_blocks, open_existing, read_colls, recover};
+use crate::recover::{Claimed, find_blocks, has_shared_blocks, open_existing, read_colls, recover};
 use crate::scratch;
 use crate::stage::{Stage, SubmitError};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
@@ -287,7 +287,7 @@ impl Store {
         let wal = recover(&devices, &*base, superblock)?;
         let mark = base.mark()?;
         let mut layers = Layers::over(base);
-        let Claimed { mut alloc, shared, present, space } = find_blocks(&devices, &layers, superblock.size)?;
+        let Claimed { mut alloc, present, space } = find_blocks(&devices, &layers, superblock.size)?;
         let unowned = alloc.used() - 1 - space.blocks();
         alloc.mark_written(devices.block.allocated() / BLOCK);
         raw::claim(&mut alloc, devices.layout.reserved())?;
@@ -305,7 +305,7 @@ impl Store {
         layers.base_ids = mark.next_id;
         let state = State {
             alloc,
-            shared,
+            may_share_blocks: has_shared_blocks(&layers)?,
             colls: read_colls(&layers)?,
             layers,
             next_id: mark.next_id,
@@ -356,7 +356,7 @@ impl Store {
         self.reader.shared.packer.set(pools);
     }
 
-    /// Sets the size of all caches together, in place of those in [`Options`].
+    /// Sets the memory for all caches and the map of used blocks together, in place of those in [`Options`].
     pub fn set_cache_bytes(&self, bytes: usize) {
         self.reader.shared.set_cache_bytes(bytes);
     }
@@ -416,9 +416,7 @@ impl Store {
             state.replaced_by_large += freed;
         }
         state.space.merge(&staged.space);
-        for (group, blocks) in staged.shared {
-            state.shared.set(group, blocks);
-        }
+        state.may_share_blocks |= staged.changes.rows(Table::Shared).next().is_some();
         state.layers.merge(staged.changes);
         state.colls = staged.colls.unwrap_or_else(|| std::mem::take(&mut state.colls));
         state.next_txn += 1;

@@ -24,12 +24,10 @@ impl Stage<'_> {
         Ok(self.owners.get_mut(&group).expect("just put there"))
     }
 
-    fn is_shared(&self, phys: Phys) -> bool {
+    fn is_shared(&mut self, phys: Phys) -> Result<bool> {
         let (group, bit) = place(phys);
-        match self.owners.get(&group) {
-            Some((owners, _)) => owners.blocks() & bit != 0,
-            None => self.state.shared.contains(phys),
-        }
+        let may_be = self.state.may_share_blocks || self.owners.contains_key(&group);
+        Ok(may_be && self.owners(group)?.0.blocks() & bit != 0)
     }
 
     /// Takes a block from an object. It is free unless others have it, too.
@@ -52,7 +50,7 @@ impl Stage<'_> {
 
     /// Whether the block still has an owner.
     fn take_owner(&mut self, phys: Phys) -> Result<bool> {
-        if !self.is_shared(phys) {
+        if !self.is_shared(phys)? {
             self.kv.free_block(phys);
             return Ok(false);
         }

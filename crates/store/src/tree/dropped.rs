@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::cache::BlockCache;
 use super::merge::Merge;
 use super::segment::{Reading, tree_key};
+use super::storage::Storage;
 use super::version::Version;
-use crate::device::BlockDevice;
 use crate::kv::{KvError, Table};
 
 /// What a row that marks a key as removed takes besides the key, at most.
@@ -16,7 +16,7 @@ const ROW_OVERHEAD: usize = 8;
 
 /// The keys of these rows, in order.
 pub struct Dropped<'a> {
-    device: &'a dyn BlockDevice,
+    storage: &'a Storage,
     cache: &'a BlockCache,
     before: Arc<Version>,
     table: Table,
@@ -30,14 +30,14 @@ pub struct Dropped<'a> {
 
 impl<'a> Dropped<'a> {
     pub fn new(
-        device: &'a dyn BlockDevice,
+        storage: &'a Storage,
         cache: &'a BlockCache,
         before: Arc<Version>,
         table: Table,
         ids: impl IntoIterator<Item = u64>,
     ) -> Self {
         let ids = BTreeSet::from_iter(ids).into_iter().peekable();
-        Self { device, cache, before, table, ids, rows: None, room: usize::MAX }
+        Self { storage, cache, before, table, ids, rows: None, room: usize::MAX }
     }
 
     /// Ends early if it would take more bytes than these to mark all keys as removed.
@@ -53,7 +53,7 @@ impl<'a> Dropped<'a> {
                 none => {
                     let [from, end] = [id, id + 1].map(|id| tree_key(self.table, &id.to_be_bytes()));
                     let reading = Reading::Blocks(self.cache);
-                    none.insert((Merge::range(self.device, reading, self.before.clone(), &from, &end)?, end))
+                    none.insert((Merge::range(self.storage, reading, self.before.clone(), &from, &end)?, end))
                 }
             };
             while rows.next()? && rows.key() < end.as_slice() {

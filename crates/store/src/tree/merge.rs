@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::filter::hash;
 use super::segment::{Cursor, Reading, numbered_part};
+use super::storage::Storage;
 use super::version::Version;
-use crate::device::BlockDevice;
 use crate::kv::KvError;
 
 /// Goes through the rows of one run.
@@ -32,7 +32,7 @@ impl RunCursor {
 
 #[derive(Debug)]
 struct Source<'a> {
-    device: &'a dyn BlockDevice,
+    storage: &'a Storage,
     reading: Reading<'a>,
     version: Arc<Version>,
 }
@@ -47,7 +47,7 @@ impl Source<'_> {
         let Some(slice) = self.version.runs[cursor.run].slices.get(cursor.slice) else { return Ok(false) };
         match numbered_part(from) {
             Some(part) if is_within(part, to) && *slice.segment.described.last >= *to => {
-                slice.segment.may_contain(self.device, hash(part))
+                slice.segment.may_contain(self.storage, hash(part))
             }
             _ => Ok(true),
         }
@@ -58,11 +58,11 @@ impl Source<'_> {
         while let Some(slice) = self.version.runs[at.run].slices.get(at.slice) {
             if at.cursor.is_none() {
                 let first = slice.after.as_deref().map_or(from, |after| from.max(after));
-                at.cursor = Some(Cursor::new(slice.segment.clone(), self.device, first)?);
+                at.cursor = Some(Cursor::new(slice.segment.clone(), self.storage, first)?);
                 at.started = false;
             }
             let Some(cursor) = &mut at.cursor else { break };
-            while cursor.next(self.device, self.reading)? {
+            while cursor.next(self.storage, self.reading)? {
                 if at.started || cursor.key() >= from && slice.has(cursor.key()) {
                     at.started = true;
                     return Ok(true);
@@ -89,8 +89,8 @@ pub struct Merge<'a> {
 
 impl<'a> Merge<'a> {
     /// Starts before the first row of these runs.
-    pub fn new(device: &'a dyn BlockDevice, version: Arc<Version>, runs: Range<usize>) -> Result<Self, KvError> {
-        let mut merge = Self::empty(device, Reading::Segments, version);
+    pub fn new(storage: &'a Storage, version: Arc<Version>, runs: Range<usize>) -> Result<Self, KvError> {
+        let mut merge = Self::empty(storage, Reading::Segments, version);
         for run in runs {
             merge.add(merge.source.cursor(run, &[]), &[])?;
         }
@@ -99,13 +99,13 @@ impl<'a> Merge<'a> {
 
     /// Starts before the first row with at least the key `from`. The caller stops at `to`.
     pub fn range(
-        device: &'a dyn BlockDevice,
+        storage: &'a Storage,
         reading: Reading<'a>,
         version: Arc<Version>,
         from: &[u8],
         to: &[u8],
     ) -> Result<Self, KvError> {
-        let mut merge = Self::empty(device, reading, version);
+        let mut merge = Self::empty(storage, reading, version);
         for run in 0..merge.source.version.runs.len() {
             let cursor = merge.source.cursor(run, from);
             if merge.source.may_have(&cursor, from, to)? {
@@ -115,8 +115,8 @@ impl<'a> Merge<'a> {
         Ok(merge)
     }
 
-    fn empty(device: &'a dyn BlockDevice, reading: Reading<'a>, version: Arc<Version>) -> Self {
-        Self { source: Source { device, reading, version }, cursors: Vec::new(), present: None, passed: 0 }
+    fn empty(storage: &'a Storage, reading: Reading<'a>, version: Arc<Version>) -> Self {
+        Self { source: Source { storage, reading, version }, cursors: Vec::new(), present: None, passed: 0 }
     }
 
     fn add(&mut self, mut cursor: RunCursor, from: &[u8]) -> Result<(), KvError> {

@@ -21,8 +21,10 @@ mod cache;
 mod cells;
 mod dropped;
 mod filter;
+mod index;
 mod merge;
 mod segment;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod tidy;
@@ -31,7 +33,7 @@ mod version;
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use bytes::Bytes;
@@ -43,7 +45,7 @@ use self::cells::{Blob, CELL, Cells};
 use self::dropped::Dropped;
 use self::merge::Merge;
 use self::segment::{Builder, Reading, SEGMENT_BYTES, Segment, tree_key};
-use self::usage::Usage;
+use self::storage::Storage;
 use self::version::{Older, Phase, Run, Slice, Version, View};
 use crate::bitmap::Bitmap;
 use crate::crc::crc32c;
@@ -70,9 +72,15 @@ const MERGED_PER_BYTE_OLDEST: usize = 4;
 const UNSYNCED_MAX: usize = 4 << 20;
 /// The device is cut when more than this is free at its end, and more than a quarter of it.
 const FREE_END_MAX: u64 = 16 << 20;
+/// Indexes may take this much, however small the cache is: a look-up needs one of each run.
+const INDEX_BYTES_MIN: usize = if cfg!(test) { 2 << 10 } else { 48 << 20 };
+/// What they must leave to blocks.
+const BLOCK_BYTES_MIN: usize = 8 << 20;
 
 pub struct TreeBase {
-    device: Arc<dyn BlockDevice>,
+    storage: Arc<Storage>,
+    /// For blocks and indexes together.
+    cache_bytes: AtomicUsize,
     cache: BlockCache,
     /// What readers see.
     visible: RwLock<Arc<View>>,
@@ -85,6 +93,10 @@ impl std::fmt::Debug for TreeBase {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("TreeBase")
     }
+}
+
+fn index_bytes_max(cache_bytes: usize) -> usize {
+    (cache_bytes / 4 * 3).max(INDEX_BYTES_MIN)
 }
 
 fn unreadable(e: impl std::fmt::Display) -> KvError {
@@ -173,10 +185,18 @@ impl TreeBase {
         let durable = Arc::new(version);
         let visible = RwLock::new(Arc::new(View::of(durable.clone())));
         let (retired, free) = (Vec::new(), Vec::new());
+        let storage = Arc::new(Storage::new(device, index_bytes_max(cache_bytes)));
         let writer =
-            Writer { device: device.clone(), unsynced: 0, cells, durable, manifest, retired, free, tidying: None };
+            Writer { storage: storage.clone(), unsynced: 0, cells, durable, manifest, retired, free, tidying: None };
         let cache = BlockCache::new(cache_bytes);
-        let mut base = Self { device, cache, visible, writer: Mutex::new(writer), is_damaged: false.into() };
+        let mut base = Self {
+            storage,
+            cache_bytes: cache_bytes.into(),
+            cache,
+            visible,
+            writer: Mutex::new(writer),
+            is_damaged: false.into(),
+        };
         if manifest.is_none() {
             base.lock().commit(Version { mark: Mark::first(), ..Version::default() })?;
             base.refresh()?;
@@ -188,7 +208,7 @@ impl TreeBase {
         // If nobody can tell, it is looked for.
         if base.is_noted().unwrap_or(true) {
             base.check()?;
-            base.device.write_at(NOTE_AT, &[0; PAGE]).map_err(unwritable)?;
+            base.storage.device().write_at(NOTE_AT, &[0; PAGE]).map_err(unwritable)?;
         }
         Ok(base)
     }
@@ -250,8 +270,8 @@ impl TreeBase {
     /// Whether damage was found when the tree was last open.
     fn is_noted(&self) -> io::Result<bool> {
         let mut note = [0; NOTE.len()];
-        let is_there = self.device.len() >= NOTE_AT + PAGE as u64;
-        Ok(is_there && self.device.read_at(NOTE_AT, &mut note).map(|()| note == *NOTE)?)
+        let is_there = self.storage.device().len() >= NOTE_AT + PAGE as u64;
+        Ok(is_there && self.storage.device().read_at(NOTE_AT, &mut note).map(|()| note == *NOTE)?)
     }
 
     fn note_damage(&self, e: &KvError) {
@@ -261,7 +281,14 @@ impl TreeBase {
         let mut page = [&NOTE[..], e.to_string().as_bytes()].concat();
         page.resize(PAGE, 0);
         // If the disk does not even take this, damage is found again.
-        let _ = self.device.write_at(NOTE_AT, &page).and_then(|()| self.device.sync());
+        let _ = self.storage.device().write_at(NOTE_AT, &page).and_then(|()| self.storage.device().sync());
+    }
+
+    /// Blocks get the memory that indexes leave.
+    fn divide_cache(&self) {
+        let all = self.cache_bytes.load(Ordering::Relaxed);
+        let indexes = self.storage.limit_indexes(index_bytes_max(all));
+        self.cache.set_max_bytes(all.saturating_sub(indexes).max(all.min(BLOCK_BYTES_MIN)));
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {
@@ -275,7 +302,7 @@ impl TreeBase {
 
 impl KvBase for TreeBase {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
-        let found = self.visible().get(&*self.device, &self.cache, &tree_key(table, key));
+        let found = self.visible().get(&self.storage, &self.cache, &tree_key(table, key));
         found.inspect_err(|e| self.note_damage(e))
     }
 
@@ -285,7 +312,7 @@ impl KvBase for TreeBase {
         }
         let (from, to) = (tree_key(table, from), tree_key(table, to));
         let version = self.visible().version.clone();
-        let merge = Merge::range(&*self.device, Reading::Blocks(&self.cache), version.clone(), &from, &to);
+        let merge = Merge::range(&self.storage, Reading::Blocks(&self.cache), version.clone(), &from, &to);
         let merge = merge.inspect_err(|e| self.note_damage(e))?;
         Ok(Box::new(Range { merge, version, to }.inspect(|row| _ = row.as_ref().inspect_err(|e| self.note_damage(e)))))
     }
@@ -296,6 +323,7 @@ impl KvBase for TreeBase {
         }
         let mut writer = self.lock();
         writer.reclaim(&self.cache).map_err(unwritable)?;
+        self.divide_cache();
         writer.apply(changes, mark).inspect_err(|e| self.note_damage(e))
     }
 
@@ -303,11 +331,14 @@ impl KvBase for TreeBase {
         if self.is_damaged.load(Ordering::Relaxed) {
             return Ok(false);
         }
+        // Reads load indexes, too, and lead to no commit.
+        self.divide_cache();
         self.lock().tidy(&self.cache, gain_min).inspect_err(|e| self.note_damage(e))
     }
 
     fn set_cache_bytes(&self, bytes: usize) {
-        self.cache.set_max_bytes(bytes);
+        self.cache_bytes.store(bytes, Ordering::Relaxed);
+        self.divide_cache();
     }
 
     fn refresh(&self) -> Result<(), KvError> {
@@ -323,12 +354,12 @@ impl KvBase for TreeBase {
 
     fn usage(&self) -> Result<Option<(Bitmap, Space)>, KvError> {
         let durable = self.lock().durable.clone();
-        Ok(Some((durable.usage.load(&*self.device)?, durable.usage.space.clone())))
+        Ok(Some((durable.usage.load(self.storage.device())?, durable.usage.space.clone())))
     }
 
     fn used_blocks(&self) -> Result<Option<Bitmap>, KvError> {
         let durable = self.lock().durable.clone();
-        usage::of_version(&*self.device, &durable).map(Some)
+        usage::of_version(&self.storage, &durable).map(Some)
     }
 
     fn set_usage(&self, used: &Bitmap, space: &Space) -> Result<(), KvError> {
@@ -341,7 +372,7 @@ impl KvBase for TreeBase {
     fn check(&mut self) -> Result<bool, KvError> {
         let version = self.visible().version.clone();
         for run in 0..version.runs.len() {
-            let mut rows = Merge::new(&*self.device, version.clone(), run..run + 1)?;
+            let mut rows = Merge::new(&self.storage, version.clone(), run..run + 1)?;
             while rows.next()? {}
         }
         // The map of used blocks can be rebuilt.
@@ -375,7 +406,7 @@ impl Iterator for Range<'_> {
 
 /// What only commits need.
 struct Writer {
-    device: Arc<dyn BlockDevice>,
+    storage: Arc<Storage>,
     cells: Cells,
     /// How much was written since the last sync.
     unsynced: usize,
@@ -402,7 +433,7 @@ impl Writer {
             cache.forget(|cell| cells.contains(&cell));
         }
         gone.into_iter().chain(self.free.drain(..)).for_each(|blob| self.cells.free(blob));
-        let (end, len) = (self.cells.end(), self.device.len());
+        let (end, len) = (self.cells.end(), self.storage.device().len());
         if len > end + FREE_END_MAX.max(len / 4) {
             self.set_len(end)?;
         }
@@ -411,18 +442,18 @@ impl Writer {
 
     /// A raw device has the space back only after the sync.
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.device.set_len(len)?;
-        self.device.sync()
+        self.storage.device().set_len(len)?;
+        self.storage.device().sync()
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<Blob, KvError> {
         let blob = self.cells.alloc(bytes.len() as u64);
         for (at, part) in (u64::from(blob.cell) * CELL..).step_by(UNSYNCED_MAX).zip(bytes.chunks(UNSYNCED_MAX)) {
-            self.device.write_at(at, part).map_err(unwritable)?;
+            self.storage.device().write_at(at, part).map_err(unwritable)?;
             self.unsynced += part.len();
             if self.unsynced >= UNSYNCED_MAX {
                 self.unsynced = 0;
-                self.device.sync().map_err(unwritable)?;
+                self.storage.device().sync().map_err(unwritable)?;
             }
         }
         Ok(blob)
@@ -440,24 +471,20 @@ impl Writer {
         next.start_merges();
         self.merge(&mut next, bytes)?;
         next.usage.add(changes);
-        if next.usage.needs_image() {
-            let used = usage::of_version(&*self.device, &Arc::new(next.clone()))?;
-            let space = next.usage.space.clone();
-            return self.commit_usage(next, &used, &space);
-        }
+        self.limit_usage_changes(&mut next)?;
         self.commit(next)
     }
 
     /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows.
     fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<Run, KvError> {
         let mut run = RunBuilder::default();
-        let (device, before) = (self.device.clone(), self.durable.clone());
-        let mut older = Older::new(&*device, before.clone(), 0);
+        let (storage, before) = (self.storage.clone(), self.durable.clone());
+        let mut older = Older::new(&storage, before.clone(), 0);
         // No row is read twice, but neighbours may be in the same block.
         let cache = BlockCache::new(SEGMENT_BYTES);
         let mut key = Vec::new();
         for table in Table::ALL {
-            let mut dropped = Dropped::new(&*device, &cache, before.clone(), table, changes.drops(table));
+            let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, changes.drops(table));
             if table == Table::Omap {
                 dropped.limit_to(self.room_to_merge() / 2);
             }
@@ -503,8 +530,8 @@ impl Writer {
     /// How much a merge may write. What it replaces is free only after the commit, and that must not fail: the replay of
     /// the log would fail, too. Half is left for gaps, and for what the commit writes.
     fn room_to_merge(&self) -> usize {
-        let Some(room) = self.device.room_to_grow() else { return usize::MAX };
-        ((room + self.device.allocated().saturating_sub(self.cells.used())) / 2) as usize
+        let Some(room) = self.storage.device().room_to_grow() else { return usize::MAX };
+        ((room + self.storage.device().allocated().saturating_sub(self.cells.used())) / 2) as usize
     }
 
     /// With less, a merge would take what the next checkpoint needs.
@@ -516,9 +543,9 @@ impl Writer {
     fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<usize, KvError> {
         let before = version.runs[..growing].iter().rposition(|run| run.phase != Phase::Merging);
         let first = before.map_or(0, |i| i + 1);
-        let (device, current) = (self.device.clone(), Arc::new(version.clone()));
-        let mut older = Older::new(&*device, current.clone(), growing + 1);
-        let mut rows = Merge::new(&*device, current.clone(), first..growing)?;
+        let (storage, current) = (self.storage.clone(), Arc::new(version.clone()));
+        let mut older = Older::new(&storage, current.clone(), growing + 1);
+        let mut rows = Merge::new(&storage, current.clone(), first..growing)?;
         let mut run = RunBuilder::compressing();
         // The last key that was merged, if there are more.
         let mut last = None;
@@ -558,11 +585,10 @@ impl Writer {
         self.retired.extend(slices.map(|slice| slice.segment));
     }
 
-    /// Commits, with a new image of the blocks in use.
+    /// Commits, with new images of the blocks in use.
     fn commit_usage(&mut self, mut version: Version, used: &Bitmap, space: &Space) -> Result<(), KvError> {
-        let image = used.encode();
-        self.free.extend(version.usage.blob());
-        version.usage = Usage::of(&image, self.write(&image)?, space.clone());
+        self.replace_usage(&mut version.usage, used)?;
+        version.usage.space = space.clone();
         self.commit(version)
     }
 
@@ -570,7 +596,7 @@ impl Writer {
         version.number = self.durable.number + 1;
         let manifest = denc::to_bytes(&version, 0);
         let blob = self.write(&manifest)?;
-        self.device.sync().map_err(unwritable)?;
+        self.storage.device().sync().map_err(unwritable)?;
         self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
         self.durable = Arc::new(version);
         self.write_header()
@@ -580,8 +606,8 @@ impl Writer {
     fn write_header(&mut self) -> Result<(), KvError> {
         let Some((manifest, crc)) = self.manifest else { return Ok(()) };
         let number = self.durable.number;
-        self.device.write_at(number % 2 * SLOT, &encode_header(number, manifest, crc)).map_err(unwritable)?;
-        self.device.sync().map_err(unwritable)
+        self.storage.device().write_at(number % 2 * SLOT, &encode_header(number, manifest, crc)).map_err(unwritable)?;
+        self.storage.device().sync().map_err(unwritable)
     }
 }
 

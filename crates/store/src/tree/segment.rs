@@ -4,24 +4,24 @@
 //! segment:  blocks │ filter │ index                       the manifest says where it is, and its last key
 //! block:    rows; each key without what it has in common with the one before
 //! row:      common, rest, 1 + value (0: the row was removed) as variable-length numbers; rest of the key; value
-//! index:    for each block a key (no larger than its first one, larger than all before), its end, its checksum, and how
-//!           many bytes it has when it is decompressed (LZ4; 0: it is not compressed)
 //! ```
 //!
-//! Filter and index are read when they are first needed, verified against the checksum in the manifest, and kept.
+//! Filter and index are read when they are needed, verified against the checksum in the manifest, and kept as long as
+//! [`Storage`] has room for them.
 
 use std::ops::Range;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
-use denc::{DecodeError, Decoder, Encoder};
 use lz4_flex::block::{CompressTable, compress_into_with_table, get_maximum_output_size};
 
 use super::cache::BlockCache;
 use super::cells::Blob;
 use super::filter::{Filter, hash};
+use super::index::{Index, StoredBlock};
+use super::storage::Storage;
 use crate::crc::crc32c;
-use crate::device::BlockDevice;
 use crate::kv::{KvError, Table};
 
 /// A segment ends with the first row that reaches this.
@@ -78,7 +78,9 @@ pub struct Builder {
     hashes: Vec<u64>,
     counts: Counts,
     block_start: usize,
-    index: Vec<BlockEntry>,
+    /// What the index will have as the key of the present block.
+    block_key: Vec<u8>,
+    index: Index,
     /// Blocks are compressed if that saves an eighth.
     packer: Option<Packer>,
     /// How many bytes were pushed.
@@ -103,16 +105,6 @@ impl Packer {
     }
 }
 
-/// What the index has about a block.
-#[derive(Debug, Default)]
-struct BlockEntry {
-    key: Box<[u8]>,
-    end: u32,
-    crc: u32,
-    /// Its size before it was compressed, or 0.
-    plain_len: u32,
-}
-
 impl Builder {
     /// For rows that will stay for long.
     pub fn compressing() -> Self {
@@ -127,14 +119,14 @@ impl Builder {
     /// Keys must be pushed in ascending order. A row without a value was removed.
     pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
         if self.out.capacity() == 0 {
-            // Growing step by step would copy all of it several times. What is not used takes no memory.
+            // Growing step by step would copy all of it several times.
             self.out.reserve(SEGMENT_BYTES + BLOCK_BYTES);
         }
         let mut shared = common(&self.last, key);
         let new_object = shared < NUMBERED;
         if self.out.len() == self.block_start {
             // The shortest key that is larger than all before.
-            self.index.push(BlockEntry { key: key[..key.len().min(shared + 1)].into(), ..BlockEntry::default() });
+            key[..key.len().min(shared + 1)].clone_into(&mut self.block_key);
             shared = 0;
         }
         self.plain += key.len() + value.map_or(0, <[u8]>::len);
@@ -157,19 +149,17 @@ impl Builder {
     }
 
     fn end_block(&mut self) {
-        let Some(entry) = self.index.last_mut() else { return };
-        let plain = self.out.len() - self.block_start;
+        let (plain, mut plain_len) = (self.out.len() - self.block_start, 0);
         if let Some(packer) = &mut self.packer {
             let packed = packer.pack(&self.out[self.block_start..]);
             if packed.len() < plain - plain / 8 {
-                entry.plain_len = plain as u32;
+                plain_len = plain as u32;
                 self.out.truncate(self.block_start);
                 self.out.extend_from_slice(packed);
             }
         }
-        entry.crc = crc32c(&self.out[self.block_start..]);
+        self.index.push(&self.block_key, self.out.len() as u32, crc32c(&self.out[self.block_start..]), plain_len);
         self.block_start = self.out.len();
-        entry.end = self.block_start as u32;
     }
 
     /// Whether it is as large as a segment should be. Rows that compress well must fit into memory as well.
@@ -182,15 +172,8 @@ impl Builder {
         if self.out.len() > self.block_start {
             self.end_block();
         }
-        let filter = Filter::new(&self.hashes);
-        let mut e = Encoder::with_capacity(0, filter.as_bytes().len() + 64 * self.index.len());
-        e.blob(filter.as_bytes());
-        e.u32(self.index.len() as u32);
-        for BlockEntry { key, end, crc, plain_len } in &self.index {
-            e.blob(key);
-            [end, crc, plain_len].into_iter().for_each(|n| e.u32(*n));
-        }
-        let tail = e.finish();
+        self.index.filter = Filter::new(&self.hashes);
+        let tail = std::mem::take(&mut self.index).encode();
         let (bytes, counts) = (self.out.len() as u32, self.counts);
         let described = Description { bytes, counts, tail_crc: crc32c(&tail), last: self.last.as_slice().into() };
         self.out.extend_from_slice(&tail);
@@ -198,7 +181,6 @@ impl Builder {
         self.out.clear();
         self.last.clear();
         self.hashes.clear();
-        self.index.clear();
         (self.counts, self.block_start, self.plain) = Default::default();
         Ok((written, described))
     }
@@ -221,46 +203,13 @@ pub struct Description {
     pub last: Arc<[u8]>,
 }
 
-#[derive(Debug)]
-struct Index {
-    filter: Filter,
-    blocks: Vec<BlockEntry>,
-}
-
-impl Index {
-    /// That of a segment with this many bytes of blocks.
-    fn decode(raw: Vec<u8>, bytes: u32) -> Result<Self, DecodeError> {
-        let mut d = Decoder::new(raw.into());
-        let filter = d.blob()?;
-        let filter = Filter::from_bytes(&filter);
-        let filter = filter.ok_or(DecodeError::Invalid { what: "filter", value: 0 })?;
-        // The first stores of format 4 compress no metadata, and do not have `plain_len`.
-        let early = d.clone();
-        let blocks = decode_entries(d, bytes, true).or_else(|e| decode_entries(early, bytes, false).map_err(|_| e))?;
-        Ok(Self { filter, blocks })
-    }
-}
-
-fn decode_entries(mut d: Decoder, bytes: u32, has_plain_len: bool) -> Result<Vec<BlockEntry>, DecodeError> {
-    let n = d.count(if has_plain_len { 16 } else { 12 })?;
-    let entry = |_| {
-        let (key, end, crc) = (d.blob()?.to_vec().into(), d.u32()?, d.u32()?);
-        Ok(BlockEntry { key, end, crc, plain_len: if has_plain_len { d.u32()? } else { 0 } })
-    };
-    let blocks = (0..n).map(entry).collect::<Result<Vec<_>, DecodeError>>()?;
-    d.expect_end()?;
-    match blocks.last().map_or(0, |last| last.end) {
-        end if end == bytes && blocks.is_sorted_by_key(|block| block.end) => Ok(blocks),
-        end => Err(DecodeError::Invalid { what: "end of a segment's blocks", value: end.into() }),
-    }
-}
-
 /// A segment on the device.
 #[derive(Debug)]
 pub struct Segment {
     pub blob: Blob,
     pub described: Description,
-    index: OnceLock<Index>,
+    index: RwLock<Option<Index>>,
+    is_index_used: AtomicBool,
 }
 
 fn damaged(what: &str, at: Blob) -> KvError {
@@ -269,38 +218,59 @@ fn damaged(what: &str, at: Blob) -> KvError {
 
 impl Segment {
     pub fn new(blob: Blob, described: Description) -> Self {
-        Self { blob, described, index: OnceLock::new() }
+        Self { blob, described, index: RwLock::default(), is_index_used: false.into() }
     }
 
-    fn read(&self, device: &dyn BlockDevice, part: Range<u32>, crc: u32) -> Result<Vec<u8>, KvError> {
-        let found = self.blob.read_verified(device, part.start.into()..part.end.into(), crc);
+    fn read(&self, storage: &Storage, part: Range<u32>, crc: u32) -> Result<Vec<u8>, KvError> {
+        let found = self.blob.read_verified(storage.device(), part.start.into()..part.end.into(), crc);
         found.map_err(|why| KvError::Damaged(format!(" (a part of the segment at cell {} {why})", self.blob.cell)))
     }
 
-    fn index(&self, device: &dyn BlockDevice) -> Result<&Index, KvError> {
-        if let Some(index) = self.index.get() {
-            return Ok(index);
+    fn with_index<T>(self: &Arc<Self>, storage: &Storage, ask: impl FnOnce(&Index) -> T) -> Result<T, KvError> {
+        if let Some(index) = &*self.index.read().unwrap_or_else(|p| p.into_inner()) {
+            self.is_index_used.store(true, Ordering::Relaxed);
+            return Ok(ask(index));
         }
         let Description { bytes, tail_crc, .. } = self.described;
-        let tail = self.read(device, bytes..self.blob.len as u32, tail_crc)?;
+        let tail = self.read(storage, bytes..self.blob.len as u32, tail_crc)?;
         let index = Index::decode(tail, bytes).map_err(|_| damaged("the index", self.blob))?;
-        Ok(self.index.get_or_init(|| index))
+        let (answer, bytes) = (ask(&index), index.mem_bytes());
+        // Another thread may have been faster.
+        if self.replace_index(Some(index)).is_none() {
+            storage.add_index(self, bytes);
+        }
+        Ok(answer)
+    }
+
+    fn replace_index(&self, index: Option<Index>) -> Option<Index> {
+        std::mem::replace(&mut self.index.write().unwrap_or_else(|p| p.into_inner()), index)
+    }
+
+    /// Whether the index was used since the last call.
+    pub fn take_index_used(&self) -> bool {
+        self.is_index_used.swap(false, Ordering::Relaxed)
+    }
+
+    pub fn drop_index(&self) {
+        self.replace_index(None);
     }
 
     /// Whether it may have the key, or rows of the object or omap number, with this hash.
-    pub fn may_contain(&self, device: &dyn BlockDevice, hash: u64) -> Result<bool, KvError> {
-        Ok(self.index(device)?.filter.may_contain(hash))
+    pub fn may_contain(self: &Arc<Self>, storage: &Storage, hash: u64) -> Result<bool, KvError> {
+        self.with_index(storage, |index| index.filter.may_contain(hash))
     }
 
-    /// The value of a row: `Some(None)` if it was removed here.
+    /// The value of the row with this key and hash: `Some(None)` if it was removed here.
     pub fn get(
-        &self,
-        device: &dyn BlockDevice,
+        self: &Arc<Self>,
+        storage: &Storage,
         cache: &BlockCache,
         key: &[u8],
+        hash: u64,
     ) -> Result<Option<Option<Bytes>>, KvError> {
-        let Some(n) = self.block_with(device, key)? else { return Ok(None) };
-        let mut rows = BlockRows::new(self.block(device, cache, n)?);
+        let find = |index: &Index| index.block(index.filter.may_contain(hash).then(|| index.block_with(key))??);
+        let Some(block) = self.with_index(storage, find)? else { return Ok(None) };
+        let mut rows = BlockRows::new(self.block(storage, cache, &block)?);
         while rows.next().ok_or_else(|| damaged("a row", self.blob))? {
             match rows.key.as_slice().cmp(key) {
                 std::cmp::Ordering::Less => {}
@@ -311,47 +281,36 @@ impl Segment {
         Ok(None)
     }
 
-    /// The only block that can have the key.
-    fn block_with(&self, device: &dyn BlockDevice, key: &[u8]) -> Result<Option<usize>, KvError> {
-        Ok(self.index(device)?.blocks.partition_point(|block| *block.key <= *key).checked_sub(1))
-    }
-
-    fn block(&self, device: &dyn BlockDevice, cache: &BlockCache, n: usize) -> Result<Bytes, KvError> {
-        let blocks = &self.index(device)?.blocks;
-        let start = n.checked_sub(1).map_or(0, |before| blocks[before].end);
-        let place = (self.blob.cell, start);
+    fn block(&self, storage: &Storage, cache: &BlockCache, block: &StoredBlock) -> Result<Bytes, KvError> {
+        let place = (self.blob.cell, block.place.start);
         if let Some(found) = cache.get(place) {
             return Ok(found);
         }
-        let entry = &blocks[n];
-        let stored = self.read(device, start..entry.end, entry.crc)?;
-        let block = self.plain(entry, stored.into())?;
-        cache.insert(place, block.clone());
-        Ok(block)
+        let rows = self.plain(block, self.read(storage, block.place.clone(), block.crc)?.into())?;
+        cache.insert(place, rows.clone());
+        Ok(rows)
     }
 
-    fn plain(&self, entry: &BlockEntry, stored: Bytes) -> Result<Bytes, KvError> {
-        if entry.plain_len == 0 {
+    fn plain(&self, block: &StoredBlock, stored: Bytes) -> Result<Bytes, KvError> {
+        if block.plain_len == 0 {
             return Ok(stored);
         }
-        let plain = lz4_flex::block::decompress(&stored, entry.plain_len as usize);
+        let plain = lz4_flex::block::decompress(&stored, block.plain_len as usize);
         plain.map(Bytes::from).map_err(|_| damaged("a compressed block", self.blob))
     }
 
     /// A block for somebody who goes through all of them. `ahead` has what was read with the last one.
-    fn next_block(&self, device: &dyn BlockDevice, ahead: &mut Ahead, n: usize) -> Result<Bytes, KvError> {
-        let blocks = &self.index(device)?.blocks;
-        let start = n.checked_sub(1).map_or(0, |before| blocks[before].end);
-        let entry = &blocks[n];
-        if ahead.get(start..entry.end).is_none() {
-            let end = entry.end.max(start.saturating_add(READ_AHEAD).min(self.described.bytes));
+    fn next_block(&self, storage: &Storage, ahead: &mut Ahead, block: &StoredBlock) -> Result<Bytes, KvError> {
+        let Range { start, end } = block.place;
+        if ahead.get(start..end).is_none() {
+            let end = end.max(start.saturating_add(READ_AHEAD).min(self.described.bytes));
             // If the disk refuses, the blocks are read one by one, and more than once.
-            let stored = self.blob.read(device, start.into()..end.into()).unwrap_or_default().into();
+            let stored = self.blob.read(storage.device(), start.into()..end.into()).unwrap_or_default().into();
             *ahead = Ahead { start, stored };
         }
-        match ahead.get(start..entry.end).filter(|stored| crc32c(stored) == entry.crc) {
-            Some(stored) => self.plain(entry, stored),
-            None => self.plain(entry, self.read(device, start..entry.end, entry.crc)?.into()),
+        match ahead.get(start..end).filter(|stored| crc32c(stored) == block.crc) {
+            Some(stored) => self.plain(block, stored),
+            None => self.plain(block, self.read(storage, start..end, block.crc)?.into()),
         }
     }
 }
@@ -439,8 +398,8 @@ pub struct Cursor {
 
 impl Cursor {
     /// Starts before the first row with at least this key. [`Self::next`] goes to it.
-    pub fn new(segment: Arc<Segment>, device: &dyn BlockDevice, from: &[u8]) -> Result<Self, KvError> {
-        let block = segment.block_with(device, from)?.unwrap_or(0);
+    pub fn new(segment: Arc<Segment>, storage: &Storage, from: &[u8]) -> Result<Self, KvError> {
+        let block = segment.with_index(storage, |index| index.block_with(from))?.unwrap_or(0);
         Ok(Self { segment, ahead: Ahead::default(), block, rows: BlockRows::default() })
     }
 
@@ -453,16 +412,15 @@ impl Cursor {
     }
 
     /// `false` at the end.
-    pub fn next(&mut self, device: &dyn BlockDevice, reading: Reading) -> Result<bool, KvError> {
+    pub fn next(&mut self, storage: &Storage, reading: Reading) -> Result<bool, KvError> {
         while !self.rows.next().ok_or_else(|| damaged("a row", self.segment.blob))? {
-            if self.block == self.segment.index(device)?.blocks.len() {
+            let Some(block) = self.segment.with_index(storage, |index| index.block(self.block))? else {
                 return Ok(false);
-            }
-            let block = match reading {
-                Reading::Blocks(cache) => self.segment.block(device, cache, self.block)?,
-                Reading::Segments => self.segment.next_block(device, &mut self.ahead, self.block)?,
             };
-            self.rows.restart(block);
+            self.rows.restart(match reading {
+                Reading::Blocks(cache) => self.segment.block(storage, cache, &block)?,
+                Reading::Segments => self.segment.next_block(storage, &mut self.ahead, &block)?,
+            });
             self.block += 1;
         }
         Ok(true)

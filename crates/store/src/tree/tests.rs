@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::bitmap::{PAGE, PAGE_BYTES};
 use crate::onode::{Block, Chunk, chunk_key};
 use crate::scratch;
 use crate::sim::{CrashLoss, SimDisk};
@@ -38,10 +39,13 @@ fn changes(rng: &mut Rng, model: &mut Model, used: &mut Bitmap, number: u64) -> 
         overlay.drop_numbered(table, id);
         model.retain(|(t, key), _| *t != table || !key.starts_with(&id.to_be_bytes()));
     }
-    for _ in 0..rng.below(5) {
-        let (first, blocks) = (rng.below(100_000), 1 + rng.below(9));
+    for _ in 0..rng.below(20) {
+        // Around the ends of pages, where parts of the map end as well.
+        let (first, blocks) = ((1 + rng.below(5)) * PAGE - 30 + rng.below(60), 1 + rng.below(9));
         let run = first..first + blocks;
-        if run.clone().all(|b| !used.contains(b)) {
+        if overlay.freed.iter().any(|(start, n)| *start < run.end && first < start + n) {
+            // A store takes no block that the same checkpoint frees.
+        } else if run.clone().all(|b| !used.contains(b)) {
             run.for_each(|b| assert!(used.insert(b)));
             overlay.taken.push((first, blocks));
         } else if run.clone().all(|b| used.contains(b)) {
@@ -94,6 +98,7 @@ fn it_has_the_rows_of_its_model_while_runs_are_merged_and_after_it_is_opened_aga
             assert!(base.usage().unwrap().unwrap().0 == used);
             assert!(base.visible().version.runs.len() < 40, "{}", base.visible().version.runs.len());
         }
+        assert!(base.lock().durable.usage.further_parts().len() > 1);
         let live: usize = model.iter().map(|((_, key), value)| key.len() + value.len()).sum();
         assert!(disk.kv.len() < 40 * CELL + 20 * live as u64, "{} for {live}", disk.kv.len());
     }
@@ -107,18 +112,18 @@ fn a_crash_at_any_step_leaves_the_state_before_or_after_a_commit() {
             let disk = SimDisk::new();
             let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
             disk.fail_after(Some(ops));
-            let (mut before, mut number) = (model.clone(), 0);
+            let (mut before, mut number) = ((model.clone(), used.clone()), 0);
             loop {
                 let overlay = changes(&mut rng, &mut model, &mut used, number);
                 if base.apply(&overlay, Mark::first()).is_err() {
                     break;
                 }
                 base.refresh().unwrap();
-                (before, number) = (model.clone(), number + 1);
+                (before, number) = ((model.clone(), used.clone()), number + 1);
             }
             let after = TreeBase::open(disk.crash(lost, &mut |n| rng.below(n)).kv.clone(), 10_000).unwrap();
-            let found = rows(&after);
-            assert!(found == before || found == model, "seed {seed}, after {ops} writes, commit {number}");
+            let found = (rows(&after), after.usage().unwrap().unwrap().0);
+            assert!(found == before || found == (model, used), "seed {seed}, after {ops} writes, commit {number}");
         }
     }
 }
@@ -245,7 +250,7 @@ fn a_damaged_map_of_used_blocks_is_made_again_from_the_rows() {
     base.apply(&overlay, Mark::first()).unwrap();
     let (used, space) = base.usage().unwrap().unwrap();
     base.set_usage(&used, &space).unwrap();
-    let image = base.lock().durable.usage.blob().unwrap();
+    let image = base.lock().durable.usage.blobs().next().unwrap();
     disk.kv.flip_bits(u64::from(image.cell) * CELL, 1);
     assert!(base.usage().is_err() && base.used_blocks().unwrap().unwrap() == used);
     // So many changes that they need a new image.
@@ -254,4 +259,89 @@ fn a_damaged_map_of_used_blocks_is_made_again_from_the_rows() {
     (many.taken, many.freed) = (runs.clone(), runs);
     base.apply(&many, Mark::first()).unwrap();
     assert!(base.usage().unwrap().unwrap().0 == used);
+}
+
+/// Every second word of so many pages.
+fn fragmented(pages: u64) -> Bitmap {
+    let mut used = Bitmap::default();
+    (0..pages * PAGE).step_by(128).for_each(|first| _ = used.change(first..first + 64, true));
+    used
+}
+
+#[test]
+fn no_commit_writes_more_than_a_few_parts_of_the_map_of_used_blocks() {
+    let (disk, mut rng, mut used) = (SimDisk::new(), Rng(1), Bitmap::default());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    // Filled in order, which takes few changes, and then overwritten all over.
+    for first in (0..40).map(|page| page * PAGE) {
+        let mut overlay = Overlay::default();
+        overlay.taken = vec![(first, used.change(first..first + PAGE, true))];
+        base.apply(&overlay, Mark::first()).unwrap();
+    }
+    let mut written = Vec::new();
+    for _ in 0..100 {
+        let mut overlay = Overlay::default();
+        overlay.freed = (0..20).map(|_| (rng.below(40 * PAGE), 1)).filter(|(block, _)| used.remove(*block)).collect();
+        let before = disk.kv.bytes_written();
+        base.apply(&overlay, Mark::first()).unwrap();
+        written.push((disk.kv.bytes_written() - before) / PAGE_BYTES as u64);
+    }
+    assert!((2..8).contains(written.iter().max().unwrap()), "{written:?}");
+    assert!(TreeBase::open(disk.kv.clone(), 10_000).unwrap().usage().unwrap().unwrap().0 == used);
+}
+
+#[test]
+fn on_a_full_disk_changes_stay_in_the_manifest_until_there_is_space_for_images() {
+    let ((disk, space), mut used) = (SimDisk::within(8 << 20), fragmented(40));
+    let base = TreeBase::open(disk.devices().kv, 10_000).unwrap();
+    base.set_usage(&used, &Space::default()).unwrap();
+    space.set_used_by_others((8 << 20) - disk.kv.allocated() - 8 * CELL);
+    let mut overlay = Overlay::default();
+    overlay.freed =
+        (0..40 * PAGE).step_by(1 << 13).map(|block| (block, used.change(block..block + 1, false))).collect();
+    base.apply(&overlay, Mark::first()).unwrap();
+    let manifest_len = || base.lock().manifest.unwrap().0.len;
+    assert!(base.usage().unwrap().unwrap().0 == used && manifest_len() > 10_000);
+    space.set_used_by_others(0);
+    base.apply(&Overlay::default(), Mark::first()).unwrap();
+    assert!(base.usage().unwrap().unwrap().0 == used && manifest_len() < 10_000);
+}
+
+#[test]
+fn a_map_of_used_blocks_in_one_piece_is_split_when_it_is_written_again() {
+    let (disk, mut used) = (SimDisk::new(), fragmented(7));
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    // As in formats 1 and 2 of the manifest.
+    let (image, _) = used.encode(0, usize::MAX);
+    let mut usage = Encoder::with_capacity(0, 100);
+    usage.bool(true);
+    usage.put(&base.lock().write(&image).unwrap());
+    usage.u32(crc32c(&image));
+    usage.blob(&[]);
+    usage.put(&Space::default());
+    base.lock().commit(Version { usage: denc::from_bytes(usage.finish()).unwrap(), ..Version::default() }).unwrap();
+    for (n, further_parts) in [(1, 0), (500, 3)] {
+        let mut overlay = Overlay::default();
+        overlay.freed = (0..n).map(|i| (6 * PAGE - 128 * i, 1)).filter(|(block, _)| used.remove(*block)).collect();
+        TreeBase::open(disk.kv.clone(), 10_000).unwrap().apply(&overlay, Mark::first()).unwrap();
+        let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+        assert!(base.usage().unwrap().unwrap().0 == used);
+        assert_eq!(base.lock().durable.usage.further_parts().len(), further_parts);
+    }
+}
+
+#[test]
+fn indexes_stay_within_their_limit() {
+    let disk = SimDisk::new();
+    let base = TreeBase::open(disk.kv.clone(), 2000).unwrap();
+    let mut overlay = Overlay::default();
+    (0..5000_u32).for_each(|i| overlay.set(Table::Object, i.to_be_bytes().into(), Some(vec![i as u8; 50].into())));
+    base.apply(&overlay, Mark::first()).unwrap();
+    base.refresh().unwrap();
+    for i in (0..5000_u32).map(|i| i * 7919 % 5000) {
+        assert_eq!(base.get(Table::Object, &i.to_be_bytes()).unwrap().unwrap()[0], i as u8);
+    }
+    let segments = base.visible().version.runs[0].slices.len();
+    let bytes = base.storage.limit_indexes(usize::MAX);
+    assert!(segments > 30 && (INDEX_BYTES_MIN / 2..=INDEX_BYTES_MIN).contains(&bytes), "{segments}, {bytes}");
 }

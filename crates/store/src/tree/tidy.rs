@@ -55,7 +55,7 @@ impl Writer {
     fn dropped_with_rows(&self) -> Result<BTreeSet<u64>, KvError> {
         let (cache, mut found) = (BlockCache::new(SEGMENT_BYTES), BTreeSet::new());
         for &id in &self.durable.dropped {
-            if Dropped::new(&*self.device, &cache, self.durable.clone(), Table::Omap, [id]).next()?.is_some() {
+            if Dropped::new(&self.storage, &cache, self.durable.clone(), Table::Omap, [id]).next()?.is_some() {
                 found.insert(id);
             }
         }
@@ -64,7 +64,7 @@ impl Writer {
 
     /// Whether it is worth cutting the device to this length.
     fn is_worth_cutting_to(&self, end: u64, gain_min: u64) -> bool {
-        let len = self.device.len();
+        let len = self.storage.device().len();
         len.saturating_sub(end) > (len / 16).max(gain_min)
     }
 
@@ -90,7 +90,7 @@ impl Writer {
 
     /// Its checksums stay as they are, so damage is still found.
     fn move_blob(&mut self, version: &mut Version, from: Blob) -> Result<(), KvError> {
-        let to = self.write(&from.read(&*self.device, 0..from.len).map_err(unreadable)?)?;
+        let to = self.write(&from.read(self.storage.device(), 0..from.len).map_err(unreadable)?)?;
         let mut slices = version.runs.iter_mut().flat_map(|run| &mut run.slices);
         match slices.find(|slice| slice.segment.blob == from) {
             Some(slice) => {
@@ -98,7 +98,7 @@ impl Writer {
                 self.retired.push(std::mem::replace(&mut slice.segment, copy));
             }
             None => {
-                version.usage.move_image(to);
+                version.usage.move_image(from, to);
                 self.free.push(from);
             }
         }

@@ -18,8 +18,8 @@ use super::cache::BlockCache;
 use super::cells::Blob;
 use super::filter::hash;
 use super::segment::{Counts, Description, Segment};
+use super::storage::Storage;
 use super::usage::Usage;
-use crate::device::BlockDevice;
 use crate::key::parse_numbered;
 use crate::kv::{KvError, Mark, Table};
 
@@ -193,7 +193,7 @@ impl Version {
     /// The segments and other blobs on the device.
     pub fn blobs(&self) -> impl Iterator<Item = Blob> {
         let slices = self.runs.iter().flat_map(|run| &run.slices);
-        slices.map(|s| s.segment.blob).chain(self.usage.blob())
+        slices.map(|s| s.segment.blob).chain(self.usage.blobs())
     }
 }
 
@@ -222,15 +222,13 @@ impl View {
         Self { lasts: version.runs.iter().map(lasts).collect(), version }
     }
 
-    pub fn get(&self, device: &dyn BlockDevice, cache: &BlockCache, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+    pub fn get(&self, storage: &Storage, cache: &BlockCache, key: &[u8]) -> Result<Option<Bytes>, KvError> {
         let (hash, start) = (hash(key), start_of(key));
         for (run, lasts) in self.version.runs.iter().zip(&self.lasts) {
             let rest = run.slices.get(lasts.partition_point(|last| *last < start)..).unwrap_or_default();
             let slice = rest.iter().find(|s| *s.segment.described.last >= *key);
             let Some(slice) = slice.filter(|s| s.has(key)) else { continue };
-            if slice.segment.may_contain(device, hash)?
-                && let Some(found) = slice.segment.get(device, cache, key)?
-            {
+            if let Some(found) = slice.segment.get(storage, cache, key, hash)? {
                 return Ok(found);
             }
         }
@@ -242,7 +240,7 @@ impl View {
 /// asked for in ascending order.
 #[derive(Debug)]
 pub struct Older<'a> {
-    device: &'a dyn BlockDevice,
+    storage: &'a Storage,
     version: Arc<Version>,
     /// The number of the first of these runs, …
     first: usize,
@@ -252,9 +250,9 @@ pub struct Older<'a> {
 
 impl<'a> Older<'a> {
     /// For the runs from number `first` on.
-    pub fn new(device: &'a dyn BlockDevice, version: Arc<Version>, first: usize) -> Self {
+    pub fn new(storage: &'a Storage, version: Arc<Version>, first: usize) -> Self {
         let at = vec![0; version.runs.len().saturating_sub(first)];
-        Self { device, version, first, at }
+        Self { storage, version, first, at }
     }
 
     pub fn may_have(&mut self, key: &[u8]) -> Result<bool, KvError> {
@@ -265,7 +263,7 @@ impl<'a> Older<'a> {
                 *at += run.slices[*at..].partition_point(is_before);
             }
             if let Some(slice) = run.slices.get(*at).filter(|slice| slice.has(key))
-                && slice.segment.may_contain(self.device, hash)?
+                && slice.segment.may_contain(self.storage, hash)?
             {
                 return Ok(true);
             }
@@ -277,15 +275,28 @@ impl<'a> Older<'a> {
 const FORMAT: u8 = 1;
 /// Begins with [`Version::dropped`], and is only used while there are any.
 const FORMAT_WITH_DROPPED: u8 = 2;
+/// [`Usage::further_parts`] follow that. Only used if there are any.
+const FORMAT_WITH_PARTS: u8 = 3;
 
 impl Encode for Version {
     fn encode(&self, e: &mut Encoder) {
-        if self.dropped.is_empty() {
-            e.u8(FORMAT);
-        } else {
-            e.u8(FORMAT_WITH_DROPPED);
+        let parts = self.usage.further_parts();
+        let format = match (parts.len(), self.dropped.len()) {
+            (0, 0) => FORMAT,
+            (0, _) => FORMAT_WITH_DROPPED,
+            _ => FORMAT_WITH_PARTS,
+        };
+        e.u8(format);
+        if format >= FORMAT_WITH_DROPPED {
             e.u32(self.dropped.len() as u32);
             self.dropped.iter().for_each(|id| e.u64(*id));
+        }
+        if format >= FORMAT_WITH_PARTS {
+            e.u32(parts.len() as u32);
+            for (first, part) in parts {
+                e.u64(*first);
+                e.put(part);
+            }
         }
         let Mark { wal_pos, wal_txn, applied_txn, next_id } = self.mark;
         [self.number, wal_pos, wal_txn, applied_txn, next_id].into_iter().for_each(|n| e.u64(n));
@@ -310,11 +321,15 @@ impl Decode for Version {
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         match d.u8()? {
             FORMAT => {}
-            FORMAT_WITH_DROPPED => {
+            format @ (FORMAT_WITH_DROPPED | FORMAT_WITH_PARTS) => {
                 let dropped = (0..d.count(8)?).map(|_| d.u64()).collect::<Result<_, _>>()?;
-                return Ok(Self { dropped, ..decode_version(d, true)? });
+                let n = if format == FORMAT_WITH_PARTS { d.count(13)? } else { 0 };
+                let parts = (0..n).map(|_| Ok((d.u64()?, d.get()?))).collect::<Result<Vec<_>, DecodeError>>()?;
+                let mut version = Self { dropped, ..decode_version(d, true)? };
+                parts.into_iter().try_for_each(|(first, part)| version.usage.push_part(first, part))?;
+                return Ok(version);
             }
-            compat => return Err(DecodeError::TooNew { what: "metadata tree", compat, known: FORMAT_WITH_DROPPED }),
+            compat => return Err(DecodeError::TooNew { what: "metadata tree", compat, known: FORMAT_WITH_PARTS }),
         }
         let mut early = d.clone();
         decode_version(d, true).or_else(|e| {
