@@ -337,6 +337,7 @@ fn osd_endpoints(dir: &ClusterDir, common: &Common, id: i32) -> Result<Endpoints
 }
 
 fn run_osd(dir: &ClusterDir, daemon: &Daemon, id: i32) -> Result<i32> {
+    runtime::tune_allocator_for_osd();
     let common = common(dir, daemon)?;
     let data = dir.data(daemon);
     cli::disk::relink(&data, dir.is_host())?;

@@ -27,9 +27,8 @@ use cli::Programs;
 use cli::args::{Cli, Command, MonCommand, StoreCommand};
 use cli::dir::{ClusterDir, Daemon};
 
-/// Daemons make many small allocations; docs/PERFORMANCE.md compares it with glibc's allocator.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: runtime::Allocator = runtime::Allocator;
 
 struct Binary;
 

@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use types::{UTime, error_chain};
 
 use crate::admin::{self, AdminHandle, AdminQueue, AdminRequest, SocketFile};
+use crate::allocator;
 use crate::describe;
 use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
 use crate::files::FileWatch;
@@ -83,6 +84,8 @@ pub(crate) struct Driver<N, D> {
     mono: Duration,
     /// When to measure the machine's load again.
     load_at: Duration,
+    /// When to give unused memory back again.
+    release_at: Duration,
     files: FileWatch,
     exit: Option<(i32, Duration)>,
     wakeup: Wakeup,
@@ -144,6 +147,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             started: Instant::now(),
             mono: Duration::ZERO,
             load_at: Duration::ZERO,
+            release_at: Duration::ZERO,
             files: FileWatch::default(),
             exit: None,
             wakeup: Wakeup::default(),
@@ -431,6 +435,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
             return;
         }
         self.watch_files();
+        if self.release_at <= now.mono {
+            self.release_at = now.mono + allocator::RELEASE_EVERY;
+            allocator::release_unused_memory();
+        }
         if self.load_at <= now.mono {
             self.load_at = now.mono + LOAD_EVERY;
             if let Some(load) = machine_load(i64::from(now.wall.sec)) {

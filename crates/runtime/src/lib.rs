@@ -8,15 +8,17 @@
 //!   read by other threads, so that heartbeats are answered however slow the disk is.
 //! - `workers`: optional threads for the sockets of clients.
 //! - [`AdminHandle`]: commands from within the process or from the admin socket.
+//! - [`Allocator`]: where the program's memory comes from.
 //!
 //! Each turn of the loop reads and handles everything that has arrived, commits all new transactions as a group, and
 //! writes to each connection once.
 
-// Three modules allow it, and explain each use.
+// A few modules allow it, and explain each use.
 #![deny(unsafe_code)]
 #![allow(clippy::disallowed_methods, reason = "drivers have clocks and threads")]
 
 mod admin;
+mod allocator;
 mod describe;
 mod disk;
 mod driver;
@@ -33,6 +35,7 @@ mod wakeup;
 mod workers;
 
 pub use admin::{AdminHandle, AdminQueue};
+pub use allocator::{Allocator, tune_allocator_for_osd};
 pub use disk::{BulkRead, Completion, CompletionQueue, Completions, Disk, MemDisk, completions};
 pub use files::{open_files, raise_file_limit};
 pub use local_time::utc_offset;
