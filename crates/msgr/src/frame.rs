@@ -281,7 +281,7 @@ impl FrameReader {
         let must_grow = missing > self.buf.capacity() - self.buf.len();
         match self.large_data().filter(|_| must_grow && missing <= GROW_MAX) {
             Some((data_at, place)) => self.buf = aligned_buffer(&self.buf, missing, data_at, place),
-            // Nobody gets much memory before the handshake is over by merely announcing a frame.
+            // An unauthenticated peer must not make us allocate much just by announcing a length.
             None if self.record.is_some() => self.read_size.make_room(&mut self.buf, missing.min(READ_MAX)),
             None => self.read_size.make_room(&mut self.buf, missing),
         }
@@ -522,21 +522,30 @@ fn put_segments(tx: &mut TxQueue, segments: &[&Bytes], crcs: &mut [u8]) {
 mod tests {
     use super::*;
 
-    /// A frame with 1 MiB, as it is sent.
-    fn large_frame(tag: Tag) -> Bytes {
+    /// A frame with so many bytes, as it is sent.
+    fn frame_of(bytes: usize) -> Bytes {
         let (mut tx, none) = (TxQueue::default(), Bytes::new());
-        put_frame(&mut tx, Codec::default(), tag, &vec![7; 1 << 20], [&none; 3]);
+        put_frame(&mut tx, Codec::default(), Tag::Hello, &vec![7; bytes], [&none; 3]);
         tx.take_all()
     }
 
     #[test]
     fn a_connection_has_little_memory_before_and_after_a_large_frame() {
-        let (mut reader, frame) = (FrameReader::new(Limits::default()), large_frame(Tag::Hello));
+        let (mut reader, frame) = (FrameReader::new(Limits::default()), frame_of(1 << 20));
         reader.extend(&frame[..PREAMBLE]);
         assert!(reader.next_frame().unwrap().is_none() && reader.recv_buf().capacity() <= 2 * READ_MAX);
         reader.extend(&frame[PREAMBLE..]);
         reader.extend(&frame[..3]);
         assert_eq!(reader.next_frame().unwrap().unwrap().segments[0].len(), 1 << 20);
         assert!(reader.recv_buf().capacity() <= 2 * READ_MAX && reader.peek() == &frame[..3]);
+    }
+
+    #[test]
+    fn after_the_handshake_a_large_frame_gets_its_space_in_steps() {
+        let mut reader = FrameReader::new(Limits { control: u32::MAX, ..Limits::default() });
+        reader.stop_recording();
+        reader.extend(&frame_of(3 * GROW_MAX)[..PREAMBLE]);
+        assert!(reader.next_frame().unwrap().is_none());
+        assert!((GROW_MAX..2 * GROW_MAX).contains(&reader.recv_buf().capacity()));
     }
 }

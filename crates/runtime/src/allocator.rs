@@ -30,8 +30,7 @@ pub(crate) const RELEASE_EVERY: Duration = Duration::from_secs(5);
 
 static HUGE_PAGES: OnceLock<HugePages> = OnceLock::new();
 
-/// From now on, [`Allocator`] uses huge pages, and keeps small blocks for the calling thread. They are
-/// lost if that ends before the process does.
+/// From now on, [`Allocator`] uses huge pages, and caches small blocks for the calling thread, which leak if it exits.
 pub fn tune_allocator_for_osd() {
     thread_cache::enable();
     if let Some(pages) = HugePages::reserve() {

@@ -204,7 +204,7 @@ impl Connection {
     /// The buffer to read into. The next [`Self::poll_event`] handles it.
     pub fn recv_buf(&mut self) -> &mut BytesMut {
         let missing = self.partial_frame().saturating_sub(self.buf.len());
-        // Nobody gets much memory before the handshake is over by merely announcing a message.
+        // An unauthenticated peer must not make us allocate much just by announcing a length.
         let most = if matches!(self.phase, Phase::Open) { usize::MAX } else { READ_MAX };
         self.read_size.make_room(&mut self.buf, missing.min(most));
         &mut self.buf

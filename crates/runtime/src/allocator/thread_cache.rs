@@ -5,7 +5,7 @@ use std::ptr::null_mut;
 
 const SIZE_MAX: usize = 8 << 10;
 const CLASSES: usize = 32;
-/// How many blocks of each class are kept: 3 MiB in all at most.
+/// How many blocks of each class are kept: up to 3.2 MiB in all.
 const KEPT: u32 = 64;
 
 /// The sizes of blocks are those that mimalloc has, so that nothing more is wasted: multiples of 16, and from 64 on four in

@@ -2,7 +2,7 @@
 //!
 //! The disk is divided into parts. Each has an image of its bitmap, and the blocks that were taken and given back since.
 //! When these changes take much space, the parts with the most of them get new images, so that no commit writes much of a large
-//! map. A part is split when much of the disk is in use in it.
+//! map. A part is split when its image would have more than [`IMAGE_PAGES`] pages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,14 +71,16 @@ fn count(storage: &Storage, version: &Arc<Version>, why: &KvError) -> Result<Bit
 }
 
 impl Writer {
-    /// Writes new images until the changes take little enough space, or there is none for more images: the old ones are free
-    /// only after the commit.
+    /// Writes new images until the changes are small enough or space runs out: the old ones are free only after the commit.
     pub(super) fn limit_usage_changes(&mut self, version: &mut Version) -> Result<(), KvError> {
         while let Some(first) = version.usage.part_to_rewrite() {
             let (part, mut used) = (&version.usage.parts[&first], Bitmap::default());
             if let Err(e) = part.load_into(self.storage.device(), &mut used) {
                 let used = count(&self.storage, &Arc::new(version.clone()), &e)?;
-                return self.replace_usage(&mut version.usage, &used);
+                if used.encoded_len() <= self.room_to_merge() {
+                    self.replace_usage(&mut version.usage, &used)?;
+                }
+                break;
             }
             if used.encoded_len() > self.room_to_merge().max(part.changes.len()) {
                 break;
