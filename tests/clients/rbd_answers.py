@@ -59,6 +59,8 @@ IDS = re.compile(r'(?:data(?:\.\d+)?\.|"?(?:id|journal|image_id)"?: ?"?|\(trash 
 CHANGING = tuple((re.compile(pattern), word) for pattern, word in (
     (r'[^\r\n]*\r(?!\n)', ''), (r'\d+% complete', 'N% complete'),
     (r'\.group\.[0-9a-f]+_', '.group.N_'),
+    # The images of a group get their snapshots at the same time, so their ids come in any order.
+    (r'\d+(?=(?: +|,"name":")\.group\.)', '0'),
     (r'\b\w{3} \w{3} [ \d]\d \d\d:\d\d:\d\d \d{4}\b', 'STAMP'), (r'\d{4}-\d\d-\d\d[ T][\d:.]+(Z|\+0000)?', 'STAMP'),
     (r'(timestamp\W+(value\W+)?)\d{10}', r'\1STAMP'), (r'\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b', 'UUID'),
     (r'(\bclient\.|"client":|\bauto |\bcookie=|"cookie":|(?:rbd|journal)_data\.)\d+', r'\1N'), (r'\d+\.\d+\.\d+\.\d+:\d+/\d+', 'ADDR'),
