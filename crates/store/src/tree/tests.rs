@@ -134,14 +134,17 @@ fn a_flipped_bit_is_an_error_and_never_a_wrong_row() {
     let disk = SimDisk::new();
     let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
     for number in 0..60 {
-        base.apply(&changes(&mut rng, &mut model, &mut used, number), Mark::first()).unwrap();
+        let mut overlay = changes(&mut rng, &mut model, &mut used, number);
+        // Images of the used blocks would only make the device longer.
+        (overlay.taken, overlay.freed) = Default::default();
+        base.apply(&overlay, Mark::first()).unwrap();
         base.refresh().unwrap();
     }
     let mut noticed = 0;
     for off in (0..disk.kv.len()).step_by(1009) {
         let hurt = disk.crash(CrashLoss::None, &mut |_| 0).kv.clone();
         hurt.flip_bits(off, 1 << (off % 8));
-        let Ok(mut base) = TreeBase::open(hurt, 10_000) else {
+        let Ok(mut base) = TreeBase::open(hurt, 1 << 20) else {
             noticed += 1;
             continue;
         };
