@@ -18,8 +18,10 @@ impl<K: Ord + Clone> Default for Timers<K> {
 
 impl<K: Ord + Clone> Timers<K> {
     pub fn set(&mut self, key: K, at: Duration) {
-        if let Some(old) = self.by_key.insert(key.clone(), at) {
-            self.by_time.remove(&(old, key.clone()));
+        match self.by_key.insert(key.clone(), at) {
+            Some(old) if old == at => return,
+            Some(old) => _ = self.by_time.remove(&(old, key.clone())),
+            None => {}
         }
         self.by_time.insert((at, key));
     }
