@@ -53,6 +53,11 @@ impl Encoder {
         &self.buf
     }
 
+    /// Starts again, in the same memory.
+    pub fn clear(&mut self) {
+        self.buf.clear();
+    }
+
     pub fn finish(self) -> Bytes {
         self.buf.into()
     }

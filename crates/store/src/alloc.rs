@@ -8,8 +8,10 @@
 //! allocated them, and writes them at least twice as fast (ext4 on a thin volume, with syncs: 0.9 GB/s against 0.4).
 //!
 //! As a result, every block below the highest one ever allocated has been written, and the file system holds space for
-//! it. While the file system is low on space ([`Allocator::reuse_first`]), only these blocks are allocated as long as
-//! there are enough of them.
+//! it, except for up to 1 MiB that [`Allocator::alloc_apart`] has set aside. While the file system is low on space
+//! ([`Allocator::reuse_first`]), only these blocks are allocated as long as there are enough of them.
+
+use std::ops::Range;
 
 use crate::bitmap::Bitmap;
 
@@ -28,6 +30,8 @@ const STRETCH: u64 = 64;
 pub const RETURN_AFTER: u64 = 16 << 10;
 /// How far a search for such a stretch goes before it takes what it finds.
 const SEARCH_MAX: u64 = 1 << 18;
+/// How many blocks [`Allocator::alloc_apart`] sets aside at a time.
+const APART: u64 = 256;
 
 #[derive(Debug)]
 pub struct Allocator {
@@ -37,6 +41,8 @@ pub struct Allocator {
     reserved: u64,
     /// Where the next search starts.
     cursor: Phys,
+    /// Blocks that the cursor has skipped for [`Self::alloc_apart`]. They count as free, so others may take them.
+    apart: Range<Phys>,
     /// Blocks in free stretches of 64 behind the cursor, and the first of them.
     behind: u64,
     first_behind: Phys,
@@ -63,6 +69,7 @@ impl Allocator {
             blocks,
             reserved: 0,
             cursor: 1,
+            apart: 0..0,
             behind: 0,
             first_behind: Phys::MAX,
             never_written,
@@ -150,6 +157,27 @@ impl Allocator {
             self.cursor = end;
             self.mark_written(end);
             runs.push((start, end - start));
+        }
+        Some(runs)
+    }
+
+    /// As [`Self::alloc`], for a second kind of small data. Successive calls get adjacent blocks where there are enough, even
+    /// if `alloc` is called in between.
+    pub fn alloc_apart(&mut self, n: u64) -> Option<Vec<Run>> {
+        if self.reuse_first || self.blocks - self.used() < n {
+            return self.alloc(n);
+        }
+        let start = self.apart.start;
+        let found = self.apart.clone().take(n as usize).take_while(|block| self.used.insert(*block)).count() as u64;
+        self.apart.start += found;
+        self.mark_written(self.apart.start);
+        let mut runs = Vec::from_iter((found > 0).then_some((start, found)));
+        if found < n {
+            runs.extend(self.alloc(n - found).expect("there are enough"));
+            let next = self.cursor..self.data_end.min(self.cursor + APART);
+            let free = next.take_while(|block| !self.used.contains(*block)).count() as u64;
+            self.apart = self.cursor..self.cursor + free;
+            self.cursor = self.apart.end;
         }
         Some(runs)
     }
@@ -275,5 +303,23 @@ mod tests {
         a.reuse_first = true;
         assert_eq!(a.alloc(3), Some(vec![(10, 3)]));
         assert_eq!(a.alloc(3), Some(vec![(13, 2), (501, 1)]), "there are not enough");
+    }
+
+    #[test]
+    fn two_kinds_of_data_that_take_turns_each_lie_together_and_fill_the_disk() {
+        let mut a = Allocator::new(5000);
+        let (mut common, mut apart) = (Vec::new(), Vec::new());
+        let blocks = |runs: Option<Vec<Run>>| runs.into_iter().flatten().flat_map(|(start, n)| start..start + n);
+        while a.used() < a.blocks() {
+            common.extend(blocks(a.alloc(1)));
+            apart.extend(blocks(a.alloc_apart(3)));
+        }
+        for kind in [&common, &apart] {
+            let runs = kind.chunk_by(|a, b| a + 1 == *b).count();
+            assert!(runs < 80, "{runs}");
+        }
+        common.extend(apart);
+        common.sort_unstable();
+        assert!(common.into_iter().eq(1..5000));
     }
 }

@@ -13,8 +13,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::BytesMut;
-
+use crate::aligned::AlignedBuf;
 use crate::alloc::Phys;
 use crate::device::BlockDevice;
 use crate::direct_writes::{DirectWrites, Seq};
@@ -31,6 +30,10 @@ const BATCH_MAX: usize = 4 << 20;
 /// The commit thread writes deferred data itself when this many times [`Options::deferred_bytes`](crate::Options) have
 /// piled up.
 const DEFERRED_MAX: usize = 8;
+
+/// Adjacent small data that will not be read soon bypasses the page cache from this size on. Each such write waits for the
+/// disk, which would take too long for scattered blocks.
+const UNCACHED_MIN: usize = 128 << 10;
 
 /// The maximum size of frozen overlays in memory while a checkpoint could be made.
 const FROZEN_MAX: usize = 128 << 20;
@@ -82,7 +85,7 @@ pub struct Committer {
     deferred: Mutex<Deferred>,
     /// Held while deferred pieces are written, so that whoever holds it and finds none knows that all have been
     /// written. Locked before `deferred`. Keeps the buffer for reuse.
-    deferred_buf: Mutex<BytesMut>,
+    deferred_buf: Mutex<AlignedBuf>,
     /// Signals that an overlay was frozen, committed or checkpointed, or that the store is stopping.
     progressed: Condvar,
     /// Counts these signals, so that none is missed between checking a condition and waiting.
@@ -107,19 +110,23 @@ fn body_len(batch: &[Queued]) -> usize {
 }
 
 /// Writes pieces, sorted by block; adjacent ones with a single write.
-fn write_small(device: &dyn BlockDevice, pieces: &[Piece], buf: &mut BytesMut) -> std::io::Result<()> {
-    for row in pieces.chunk_by(|a, b| a.phys + a.blocks == b.phys) {
+fn write_small(device: &dyn BlockDevice, pieces: &[Piece], buf: &mut AlignedBuf) -> std::io::Result<()> {
+    for row in pieces.chunk_by(|a, b| a.phys + a.blocks == b.phys && a.cached == b.cached) {
         if let [piece] = row {
             piece.write_to(device)?;
             continue;
         }
         buf.clear();
+        buf.reserve(row.iter().map(|piece| (piece.blocks * BLOCK) as usize).sum());
         for piece in row {
             let end = buf.len() + piece.blocks as usize * BLOCK as usize;
             buf.extend_from_slice(&piece.data);
-            buf.resize(end, 0);
+            buf.resize(end);
         }
-        device.write_at(row[0].phys * BLOCK, buf)?;
+        match row[0].cached || buf.len() < UNCACHED_MIN {
+            true => device.write_at(row[0].phys * BLOCK, buf.as_slice())?,
+            false => device.write_direct_at(row[0].phys * BLOCK, buf.as_slice())?,
+        }
     }
     Ok(())
 }
@@ -277,7 +284,7 @@ impl Committer {
         }
         self.mark_written(pieces.into_iter().map(|p| p.phys));
         if buf.capacity() > 2 * BATCH_MAX {
-            *buf = BytesMut::new();
+            *buf = AlignedBuf::default();
         }
         Ok(())
     }
@@ -519,7 +526,7 @@ impl Committer {
         let committed = locked(&self.queue).committed_txn;
         let state = self.shared.read_state();
         let frozen = &state.layers.frozen;
-        let bytes: usize = frozen.iter().map(|o| o.bytes).sum();
+        let bytes: usize = frozen.iter().map(|o| o.mem_bytes()).sum();
         bytes > FROZEN_MAX && frozen.front().is_some_and(|o| o.last_txn <= committed)
     }
 
@@ -587,5 +594,54 @@ impl Committer {
             self.notify_progress();
             self.wait_for_progress(seen + 1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    /// Records the first block, the number of blocks, and whether it is direct, of each write.
+    #[derive(Debug, Default)]
+    struct Recorder(Mutex<Vec<(u64, u64, bool)>>);
+
+    impl Recorder {
+        fn record(&self, off: u64, data: &[u8], is_direct: bool) -> io::Result<()> {
+            locked(&self.0).push((off / BLOCK, data.len() as u64 / BLOCK, is_direct));
+            Ok(())
+        }
+    }
+
+    impl BlockDevice for Recorder {
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<()> {
+            unreachable!()
+        }
+        fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+            self.record(off, data, false)
+        }
+        fn write_direct_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+            self.record(off, data, true)
+        }
+        fn sync(&self) -> io::Result<()> {
+            unreachable!()
+        }
+        fn len(&self) -> u64 {
+            unreachable!()
+        }
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn small_data_bypasses_the_page_cache_only_if_much_of_it_is_adjacent_and_not_read_soon() {
+        let pieces = [(1..51, true), (51..101, false), (200..210, false)].into_iter().flat_map(|(blocks, cached)| {
+            blocks.map(move |phys| Piece { phys, blocks: 1, data: vec![1; 100].into(), cached })
+        });
+        let device = Recorder::default();
+        write_small(&device, &pieces.collect::<Vec<_>>(), &mut AlignedBuf::default()).unwrap();
+        assert_eq!(*locked(&device.0), [(1, 50, false), (51, 50, true), (200, 10, false)]);
     }
 }

@@ -204,7 +204,7 @@ impl Devices {
     }
 }
 
-/// A file or a block device. Small reads and writes go through the page cache. Where the file system supports it, direct writes, and
+/// A file or a block device. Reads and writes go through the page cache. Where the file system supports it, direct writes, and
 /// large reads of data that is not cached, bypass it. Measured for writes of 4 MiB: 2.5 GB/s at 0.06 CPU seconds per
 /// GB, against 0.34 GB/s at 2.8 through the cache; for uncached reads of 4 MiB: the disk's speed either way, at 0.08
 /// against 0.36.

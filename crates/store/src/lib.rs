@@ -47,6 +47,7 @@ mod recover;
 mod redb_base;
 mod repair;
 mod ring_reads;
+mod row_map;
 mod scanned;
 mod scratch;
 pub mod sim;

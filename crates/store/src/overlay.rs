@@ -1,11 +1,9 @@
 //! Row changes that are not in the base yet, and the merged view of all layers.
 //!
-//! From newest to oldest: the changes of the running transaction, the active overlay, the frozen ones, the base. Values
-//! are shared, so freezing and reading copy nothing.
+//! From newest to oldest: the changes of the running transaction, the active overlay, the frozen ones, the base.
 
-use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Bound, ControlFlow};
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
@@ -14,80 +12,56 @@ use crate::alloc::{Phys, Run};
 use crate::key;
 use crate::key_filter::KeyFilter;
 use crate::kv::{KvBase, KvError, Table};
+use crate::row_map::{Row, RowMap};
 use crate::scanned::{KnownRange, Scanned};
 use crate::space::Space;
-
-/// A key, and how it begins. The beginning decides most comparisons: it includes an object's hash, and the version of an
-/// entry in a PG's log. Unlike the key itself, it is in the tree's node, where no other cache line must be waited for.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct RowKey<'a> {
-    start: [u64; 5],
-    all: Cow<'a, [u8]>,
-}
-
-impl<'a> RowKey<'a> {
-    fn new(key: impl Into<Cow<'a, [u8]>>) -> Self {
-        let all = key.into();
-        let mut start = [0; 40];
-        let len = all.len().min(start.len());
-        start[..len].copy_from_slice(&all[..len]);
-        let words = start.as_chunks::<8>().0;
-        Self { start: std::array::from_fn(|i| u64::from_be_bytes(words[i])), all }
-    }
-}
-
-type RowTree<'a> = BTreeMap<RowKey<'a>, Option<Bytes>>;
 
 /// Rows that were set (`Some`) or removed (`None`), and dropped objects and omaps.
 #[derive(Debug, Default)]
 pub struct Overlay {
-    rows: [RowTree<'static>; Table::ALL.len()],
-    /// All rows of these chunk or omap numbers are removed. Look-ups need not check this list: numbers are never
-    /// reused, and nothing refers to a dropped one.
-    drops: Vec<(Table, u64)>,
+    rows: [RowMap; Table::ALL.len()],
+    /// All rows of these chunk or omap numbers are removed, including those in `rows`. Look-ups need not check this: numbers
+    /// are never reused, and nothing refers to a dropped one.
+    drops: BTreeSet<(Table, u64)>,
     /// Blocks that were taken, …
     pub taken: Vec<Run>,
     /// … and those that become free when this is checkpointed.
     pub freed: Vec<Run>,
     /// How the space of each pool changes.
     pub space: Space,
-    /// Approximate memory use.
-    pub bytes: usize,
     /// The last transaction in it.
     pub last_txn: u64,
     pub next_id: u64,
 }
 
-/// Memory per row in addition to key and value.
-const ROW_OVERHEAD: usize = 96;
-
 impl Overlay {
     pub fn is_empty(&self) -> bool {
-        self.rows.iter().all(BTreeMap::is_empty) && self.drops.is_empty() && self.freed.is_empty()
+        self.rows.iter().all(RowMap::is_empty) && self.drops.is_empty() && self.freed.is_empty()
     }
 
-    pub fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Bytes>) {
-        self.set_row(table, RowKey::new(key), value);
+    /// Approximate memory use.
+    pub fn mem_bytes(&self) -> usize {
+        let rows: usize = self.rows.iter().map(RowMap::mem_bytes).sum();
+        rows + self.drops.len() * size_of::<(Table, u64)>() + (self.taken.len() + self.freed.len()) * size_of::<Run>()
     }
 
-    fn set_row(&mut self, table: Table, key: RowKey<'static>, value: Option<Bytes>) {
-        self.bytes += key.all.len() + value.as_ref().map_or(0, Bytes::len) + ROW_OVERHEAD;
-        if let Some(old) = self.rows[table as usize].insert(key, value) {
-            self.bytes = self.bytes.saturating_sub(old.map_or(0, |v| v.len()) + ROW_OVERHEAD);
+    /// Removes all changes, but keeps enough memory for those of a small transaction.
+    pub fn clear(&mut self) {
+        self.rows.iter_mut().for_each(RowMap::clear);
+        for runs in [&mut self.taken, &mut self.freed] {
+            runs.clear();
+            runs.shrink_to(64);
         }
+        (self.drops, self.space) = Default::default();
+    }
+
+    pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
+        self.rows[table as usize].set(key, value);
     }
 
     /// Removes all rows of a chunk or omap number.
     pub fn drop_numbered(&mut self, table: Table, id: u64) {
-        let rows = &mut self.rows[table as usize];
-        let [from, to] = [id, id + 1].map(|id| RowKey::new(key::numbered(id, &[])));
-        let gone: Vec<_> = rows.range(from..to).map(|(k, _)| k.clone()).collect();
-        for key in gone {
-            let old = rows.remove(&key).flatten();
-            self.bytes = self.bytes.saturating_sub(key.all.len() + old.map_or(0, |v| v.len()) + ROW_OVERHEAD);
-        }
-        self.bytes += 16;
-        self.drops.push((table, id));
+        self.drops.insert((table, id));
     }
 
     /// Records that a block is no longer used.
@@ -99,24 +73,27 @@ impl Overlay {
     }
 
     pub fn get(&self, table: Table, key: &[u8]) -> Option<Option<Bytes>> {
-        let rows: &RowTree<'_> = &self.rows[table as usize];
-        rows.get(&RowKey::new(key)).cloned()
+        self.rows[table as usize].get(key).map(|value| value.map(Bytes::copy_from_slice))
     }
 
-    pub fn rows(&self, table: Table) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
-        self.rows[table as usize].iter().map(|(key, value)| (&*key.all, value))
+    fn is_dropped(&self, table: Table, key: &[u8]) -> bool {
+        !self.drops.is_empty() && key::parse_numbered(key).is_some_and(|(id, _)| self.drops.contains(&(table, id)))
     }
 
-    /// The rows in `from..to`.
-    fn range<'a>(
-        &'a self,
-        table: Table,
-        from: &'a [u8],
-        to: &'a [u8],
-    ) -> impl Iterator<Item = (&'a [u8], &'a Option<Bytes>)> {
-        let rows: &'a RowTree<'a> = &self.rows[table as usize];
-        let bounds = (Bound::Included(RowKey::new(from)), Bound::Excluded(RowKey::new(to)));
-        rows.range(bounds).map(|(key, value)| (&*key.all, value))
+    /// The rows of a table, in the order in which they were first changed.
+    pub fn rows(&self, table: Table) -> impl Iterator<Item = Row<'_>> {
+        self.rows[table as usize].unsorted().filter(move |(key, _)| !self.is_dropped(table, key))
+    }
+
+    /// The same, sorted.
+    pub fn sorted_rows(&self, table: Table) -> impl Iterator<Item = Row<'_>> {
+        self.rows[table as usize].sorted_from(&[]).filter(move |(key, _)| !self.is_dropped(table, key))
+    }
+
+    /// The rows in `from..to`, sorted.
+    fn range<'a>(&'a self, table: Table, from: &[u8], to: &'a [u8]) -> impl Iterator<Item = Row<'a>> + use<'a> {
+        let rows = self.rows[table as usize].sorted_from(from).take_while(move |(key, _)| *key < to);
+        rows.filter(move |(key, _)| !self.is_dropped(table, key))
     }
 
     pub fn drops(&self, table: Table) -> impl Iterator<Item = u64> {
@@ -124,18 +101,13 @@ impl Overlay {
     }
 
     /// Adds the changes of a later transaction.
-    pub fn merge(&mut self, later: Self) {
-        for (table, id) in later.drops {
-            self.drop_numbered(table, id);
+    fn merge(&mut self, later: &Self) {
+        self.drops.extend(&later.drops);
+        for table in Table::ALL {
+            later.rows(table).for_each(|(key, value)| self.set(table, key, value));
         }
-        for (table, rows) in Table::ALL.into_iter().zip(later.rows) {
-            for (key, value) in rows {
-                self.set_row(table, key, value);
-            }
-        }
-        self.bytes += (later.taken.len() + later.freed.len()) * size_of::<Run>();
-        self.taken.extend(later.taken);
-        self.freed.extend(later.freed);
+        self.taken.extend(&later.taken);
+        self.freed.extend(&later.freed);
         self.space.merge(&later.space);
     }
 }
@@ -164,7 +136,7 @@ impl Layers {
     }
 
     /// Adds the changes of a transaction.
-    pub fn merge(&mut self, changes: Overlay) {
+    pub fn merge(&mut self, changes: &Overlay) {
         if let Some(present) = &mut self.present {
             changes.rows(Table::Object).filter(|(_, row)| row.is_some()).for_each(|(key, _)| present.insert(key));
         }
@@ -280,18 +252,18 @@ impl Layers {
                 }
                 continue;
             }
-            let key = in_overlays.expect("just seen").to_vec();
-            if in_base == Some(key.as_slice()) {
+            let key = in_overlays.expect("just seen");
+            if in_base == Some(key) {
                 base_row = base.next().transpose()?;
             }
             let mut newest = None;
             for layer in &mut layers {
-                if let Some((_, value)) = layer.next_if(|(k, _)| **k == *key) {
+                if let Some((_, value)) = layer.next_if(|(k, _)| *k == key) {
                     newest.get_or_insert(value);
                 }
             }
             if let Some(Some(value)) = newest
-                && each(&key, value).is_break()
+                && each(key, &Bytes::copy_from_slice(value)).is_break()
             {
                 return Ok(());
             }

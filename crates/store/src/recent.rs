@@ -17,8 +17,9 @@ pub type ChunkCache = Recent<(u64, u64), Arc<Chunk>>;
 /// dropped.
 #[derive(Debug)]
 pub struct Recent<K, V> {
-    young: HashMap<K, V>,
-    old: HashMap<K, V>,
+    /// With the size of each entry, which takes several cache misses to compute.
+    young: HashMap<K, (V, usize)>,
+    old: HashMap<K, (V, usize)>,
     young_bytes: usize,
     max_bytes: usize,
 }
@@ -57,10 +58,10 @@ impl<K: Hash + Eq, V: MemBytes + Clone> Recent<K, V> {
     where
         K: Borrow<Q>,
     {
-        if let Some(found) = self.young.get(key) {
+        if let Some((found, _)) = self.young.get(key) {
             return Some(found.clone());
         }
-        let (key, found) = self.old.remove_entry(key)?;
+        let (key, (found, _)) = self.old.remove_entry(key)?;
         self.insert(key, found.clone());
         Some(found)
     }
@@ -70,16 +71,17 @@ impl<K: Hash + Eq, V: MemBytes + Clone> Recent<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Some(found) = self.young.remove(key) else { return self.old.remove(key) };
-        self.young_bytes = self.young_bytes.saturating_sub(found.mem_bytes());
+        let Some((found, bytes)) = self.young.remove(key) else { return self.old.remove(key).map(|(found, _)| found) };
+        self.young_bytes -= bytes;
         Some(found)
     }
 
     pub fn insert(&mut self, key: K, value: V) {
-        self.young_bytes += value.mem_bytes();
+        let bytes = value.mem_bytes();
+        self.young_bytes += bytes;
         self.old.remove(&key);
-        if let Some(before) = self.young.insert(key, value) {
-            self.young_bytes = self.young_bytes.saturating_sub(before.mem_bytes());
+        if let Some((_, before)) = self.young.insert(key, (value, bytes)) {
+            self.young_bytes -= before;
         }
         if self.young_bytes > self.max_bytes / 2 {
             self.old = std::mem::take(&mut self.young);

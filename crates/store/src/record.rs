@@ -14,7 +14,7 @@ use crate::onode::BLOCK;
 use crate::overlay::Overlay;
 use crate::space::Space;
 
-/// Pieces from this size on are written with direct I/O; for smaller ones it is slower than the page cache.
+/// Pieces from this size on are written with direct I/O; a commit would wait longer for smaller ones than with the page cache.
 const LARGE: usize = 512 << 10;
 
 /// Object data and its final place on the block device. Missing bytes at the end are zeros.
@@ -23,7 +23,7 @@ pub struct Piece {
     pub phys: Phys,
     pub blocks: u64,
     pub data: Bytes,
-    /// Large data is kept in the page cache, since it may be read soon.
+    /// It should stay in the page cache, since it may be read soon.
     pub cached: bool,
 }
 
@@ -228,9 +228,8 @@ impl Record {
     }
 }
 
-/// Encodes the row changes of a transaction.
-pub fn encode_meta(changes: &Overlay, next_id: u64) -> Bytes {
-    let mut e = denc::Encoder::with_capacity(0, 2048);
+/// Appends the row changes of a transaction.
+pub fn encode_meta(changes: &Overlay, next_id: u64, e: &mut denc::Encoder) {
     e.u64(next_id);
     let drops: Vec<_> = Table::ALL.into_iter().flat_map(|t| changes.drops(t).map(move |id| (t, id))).collect();
     e.u32(drops.len() as u32);
@@ -256,7 +255,6 @@ pub fn encode_meta(changes: &Overlay, next_id: u64) -> Bytes {
         }
     }
     e.put(&changes.space);
-    e.finish()
 }
 
 /// Stands where a table would: the blocks that the transaction takes and gives back follow, and the space of pools.
@@ -283,9 +281,9 @@ pub fn decode_meta(meta: Bytes, into: &mut Overlay) -> Result<u64, DecodeError> 
             into.space.merge(&Space::decode_rest(&mut d)?);
             continue;
         }
-        let key = d.blob()?.to_vec();
-        let value = if code & 0x80 != 0 { Some(Bytes::copy_from_slice(&d.blob()?)) } else { None };
-        into.set(table(code)?, key, value);
+        let key = d.blob()?;
+        let value = if code & 0x80 != 0 { Some(d.blob()?) } else { None };
+        into.set(table(code)?, &key, value.as_deref());
     }
     Ok(next_id)
 }

@@ -148,7 +148,7 @@ impl KvBase for RedbBase {
                     let (from, to) = (id.to_be_bytes(), (id + 1).to_be_bytes());
                     rows.retain_in::<&[u8], _>(&from[..]..&to[..], |_, _| false).map_err(db)?;
                 }
-                for (key, value) in changes.rows(table) {
+                for (key, value) in changes.sorted_rows(table) {
                     match value {
                         Some(value) => {
                             seal(key, value, &mut sealed);
@@ -307,7 +307,7 @@ mod tests {
         let base = RedbBase::open(disk.kv.clone(), 1 << 20).unwrap();
         for part in 0..3 {
             let mut rows = Overlay::default();
-            (part * ROWS / 3..(part + 1) * ROWS / 3).map(row).for_each(|(k, v)| rows.set(Table::Omap, k, Some(v)));
+            (part * ROWS / 3..(part + 1) * ROWS / 3).map(row).for_each(|(k, v)| rows.set(Table::Omap, &k, Some(&v)));
             base.apply(&rows, Mark::default()).unwrap();
         }
         disk

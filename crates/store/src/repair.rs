@@ -115,12 +115,12 @@ fn record_owners(base: Arc<dyn KvBase>, size: u64) -> Result<(), OpenError> {
         let found =
             parse_group_key(key).and_then(|group| counted.remove(&group)).map(|owners| denc::to_bytes(&owners, 0));
         if found.as_ref() != Some(row) {
-            changes.set(Table::Shared, key.to_vec(), found);
+            changes.set(Table::Shared, key, found.as_deref());
         }
         Ok(())
     })?;
     for (group, owners) in counted {
-        changes.set(Table::Shared, group_key(group), Some(denc::to_bytes(&owners, 0)));
+        changes.set(Table::Shared, &group_key(group), Some(&denc::to_bytes(&owners, 0)));
     }
     let mut chunk_owners = CountedOwners::default();
     layers.scan_all::<KvError>(Table::Object, &mut |_, row| {
@@ -128,7 +128,7 @@ fn record_owners(base: Arc<dyn KvBase>, size: u64) -> Result<(), OpenError> {
         Ok(())
     })?;
     chunk_owners.compare(&layers, &mut |id, owners| {
-        changes.set(Table::ChunkOwners, owners_key(id), owners.map(|owners| denc::to_bytes(&owners, 0)));
+        changes.set(Table::ChunkOwners, &owners_key(id), owners.map(|owners| denc::to_bytes(&owners, 0)).as_deref());
     })?;
     if !changes.is_empty() {
         base.apply(&changes, base.mark()?)?;
@@ -206,7 +206,7 @@ mod tests {
         Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap().close().unwrap();
         let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
         let mut stray = Overlay::default();
-        stray.set(Table::Omap, key::numbered(77, b"key"), Some(Bytes::from_static(b"value")));
+        stray.set(Table::Omap, &key::numbered(77, b"key"), Some(b"value"));
         base.apply(&stray, base.mark().unwrap()).unwrap();
         drop(base);
         let run = |dry_run| repair_files(&disk.devices(), &superblock, "sim", dry_run).unwrap();
@@ -248,7 +248,7 @@ mod tests {
         let [(key, row)] = &rows[..] else { panic!("{rows:?}") };
         let owners = change(denc::from_bytes(row.clone()).unwrap());
         let mut wrong = Overlay::default();
-        wrong.set(Table::Shared, key.clone(), owners.map(|owners| denc::to_bytes(&owners, 0)));
+        wrong.set(Table::Shared, key, owners.map(|owners| denc::to_bytes(&owners, 0)).as_deref());
         base.apply(&wrong, base.mark().unwrap()).unwrap();
         disk
     }

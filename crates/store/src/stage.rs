@@ -5,6 +5,7 @@
 //! checkpoint contains the change. So whatever a crash loses, the blocks that the checkpoint and the log refer to are
 //! intact, and clones can share them.
 
+mod changes;
 mod chunks;
 mod data;
 mod packed;
@@ -18,18 +19,17 @@ use bytes::Bytes;
 use os::{ApplyError, Coll, OBJECT_SIZE_MAX, Transaction, TxOp};
 use types::{GHObject, op_flag};
 
-use crate::alloc::Run;
+pub use self::changes::Changes;
 use crate::chunk_map::{PerChunk, owners_key};
 use crate::extent::Extent;
 use crate::key;
 use crate::kv::{KvError, Table};
 use crate::onode::{BLOCK, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
-use crate::overlay::Overlay;
 use crate::owners::{Owners, group_key};
 use crate::pack::{Packed, PackedWrites};
 use crate::read::read_onode;
 use crate::record::{Piece, SpilledMeta};
-use crate::space::{Counts, Space, slack};
+use crate::space::{Counts, slack};
 use crate::state::{Shared, State};
 
 /// Hints that data need not stay in the page cache.
@@ -48,7 +48,7 @@ pub enum SubmitError {
     Kv(#[from] KvError),
 }
 
-/// Copies a small value, which overlays and caches keep for long: a slice would keep the whole network frame alive.
+/// Copies a small value, which caches keep for long: a slice would keep the whole network frame alive.
 fn owned(value: &Bytes) -> Bytes {
     Bytes::copy_from_slice(value)
 }
@@ -56,7 +56,7 @@ fn owned(value: &Bytes) -> Bytes {
 type Result<T> = std::result::Result<T, SubmitError>;
 
 struct Slot {
-    onode: Option<Onode>,
+    onode: Option<Arc<Onode>>,
     edit: Edit,
 }
 
@@ -71,22 +71,28 @@ enum Edit {
     Written,
 }
 
-/// The result of a transaction.
+/// The result of a transaction, besides its [`Changes`].
 pub struct Staged {
-    pub changes: Overlay,
     pub colls: Option<BTreeMap<Coll, u32>>,
     /// Data to be written to the log.
     pub logged: Vec<Piece>,
     /// Data to be written and synced before the log record.
     pub direct: Vec<Piece>,
-    /// All objects and chunks that it looked at, for the caches.
-    pub onodes: Vec<(Vec<u8>, Option<Arc<Onode>>)>,
-    pub chunks: Vec<((u64, u64), Arc<Chunk>)>,
-    /// The change in the space that pools use.
-    pub space: Space,
+    /// All objects and chunks that it looked at.
+    slots: BTreeMap<Vec<u8>, Slot>,
+    chunks: BTreeMap<(u64, u64), (Chunk, bool)>,
 }
 
 impl Staged {
+    /// Puts its objects and chunks into the caches.
+    pub fn fill_caches(&mut self, shared: &Shared) {
+        let mut onodes = shared.lock_onodes();
+        std::mem::take(&mut self.slots).into_iter().for_each(|(key, slot)| onodes.insert(key, slot.onode));
+        drop(onodes);
+        let mut chunks = shared.lock_chunks();
+        std::mem::take(&mut self.chunks).into_iter().for_each(|(key, (chunk, _))| chunks.insert(key, Arc::new(chunk)));
+    }
+
     /// Allocates blocks for encoded changes that are too large for the log. If there is no space, the transaction is
     /// undone.
     pub fn spill_meta(&mut self, shared: &Shared, state: &mut State, meta: &Bytes) -> Result<SpilledMeta> {
@@ -101,7 +107,6 @@ impl Staged {
         };
         let spilled = SpilledMeta::new(runs, meta);
         self.direct.extend(spilled.pieces(meta));
-        self.changes.freed.extend(&spilled.runs);
         Ok(spilled)
     }
 }
@@ -115,14 +120,12 @@ pub struct Stage<'a> {
     owners: BTreeMap<u32, (Owners, bool)>,
     /// By number of the chunk rows, and whether it has changed since its row was written.
     chunk_owners: BTreeMap<u64, (PerChunk, bool)>,
-    kv: Overlay,
+    changes: &'a mut Changes,
     colls: Option<BTreeMap<Coll, u32>>,
     logged: Vec<Piece>,
     logged_bytes: usize,
     direct: Vec<Piece>,
-    allocated: Vec<Run>,
-    space: Space,
-    /// Changes of the current object that are not yet added to `space`.
+    /// Changes of the current object that are not yet added to the space of its pool.
     counts: Counts,
     /// Compressed extents of the current object of which some blocks were replaced, and their chunks.
     torn: Vec<(u64, Arc<Extent>)>,
@@ -130,11 +133,20 @@ pub struct Stage<'a> {
     unpacked: Option<(Arc<Extent>, Option<Vec<u8>>)>,
     /// The current operation writes an object of the OSD itself, which is in no pool.
     is_for_osd: bool,
+    /// The current operation writes a few whole blocks that need not stay in the page cache.
+    is_small_uncached: bool,
 }
 
 impl<'a> Stage<'a> {
-    /// Applies all of `txn`; `packed` is what of its data is compressed. On an error the state is unchanged.
-    pub fn run(shared: &'a Shared, state: &'a mut State, txn: &Transaction, packed: &PackedWrites) -> Result<Staged> {
+    /// Applies all of `txn`; `packed` is what of its data is compressed. `changes` must be empty. On an error the
+    /// state is unchanged.
+    pub fn run(
+        shared: &'a Shared,
+        state: &'a mut State,
+        changes: &'a mut Changes,
+        txn: &Transaction,
+        packed: &PackedWrites,
+    ) -> Result<Staged> {
         let mut stage = Self {
             shared,
             state,
@@ -142,36 +154,35 @@ impl<'a> Stage<'a> {
             chunks: BTreeMap::new(),
             owners: BTreeMap::new(),
             chunk_owners: BTreeMap::new(),
-            kv: Overlay::default(),
+            changes,
             colls: None,
             logged: Vec::new(),
             logged_bytes: 0,
             direct: Vec::new(),
-            allocated: Vec::new(),
-            space: Space::default(),
             counts: Counts::default(),
             torn: Vec::new(),
             unpacked: None,
             is_for_osd: false,
+            is_small_uncached: false,
         };
         let mut ops = txn.ops.iter().enumerate();
         let applied = ops.try_for_each(|(i, op)| stage.apply(op, packed.get(&i))).and_then(|()| stage.write_rows());
         if let Err(e) = applied {
-            for run in std::mem::take(&mut stage.allocated) {
+            for &run in &stage.changes.overlay.taken {
                 stage.state.alloc.lock().free(run);
             }
             return Err(e);
         }
-        let onodes = stage.slots.into_iter().map(|(key, slot)| (key, slot.onode.map(Arc::new))).collect();
-        let chunks = stage.chunks.into_iter().map(|(key, (chunk, _))| (key, Arc::new(chunk))).collect();
-        let Self { kv: mut changes, colls, logged, direct, space, allocated, .. } =
-            Stage { slots: BTreeMap::new(), chunks: BTreeMap::new(), ..stage };
-        (changes.taken, changes.space) = (allocated, space.clone());
-        Ok(Staged { changes, colls, logged, direct, onodes, chunks, space })
+        let Self { colls, logged, direct, slots, chunks, .. } = stage;
+        Ok(Staged { colls, logged, direct, slots, chunks })
     }
 
     fn apply(&mut self, op: &TxOp, packed: Option<&Packed>) -> Result<()> {
         self.is_for_osd = matches!(op, TxOp::Write { coll: Coll::Meta, oid, .. } if oid.hobj.pool < 0);
+        // Whoever writes a part of a block will probably do so again, and then the rest of it is read.
+        self.is_small_uncached = matches!(op, TxOp::Write { off, data, fadvise, .. } if fadvise & NOT_READ_SOON != 0
+            && data.len() < self.shared.options.large_write
+            && [*off, data.len() as u64].iter().all(|n| n.is_multiple_of(BLOCK)));
         match op {
             TxOp::MkColl { coll, bits } => {
                 if self.colls().contains_key(coll) {
@@ -265,22 +276,18 @@ impl<'a> Stage<'a> {
             TxOp::OmapSet { coll, oid, keys } => {
                 let key = self.ensure_object(*coll, oid, Some(0))?;
                 let id = self.omap_id(&key)?;
-                for (k, v) in keys {
-                    self.kv.set(Table::Omap, key::numbered(id, k.as_bytes()), Some(owned(v)));
-                }
+                keys.iter().for_each(|(k, v)| self.changes.set_omap(id, k.as_bytes(), Some(v)));
             }
             TxOp::OmapRm { coll, oid, keys } => {
                 if let Some(id) = self.existing_omap(*coll, oid)? {
-                    for k in keys {
-                        self.kv.set(Table::Omap, key::numbered(id, k.as_bytes()), None);
-                    }
+                    keys.iter().for_each(|k| self.changes.set_omap(id, k.as_bytes(), None));
                 }
             }
             TxOp::OmapRmRange { coll, oid, first, last } => {
                 if let Some(id) = self.existing_omap(*coll, oid)? {
                     let (from, to) = (key::numbered(id, first.as_bytes()), key::numbered(id, last.as_bytes()));
                     for (k, _) in self.rows(Table::Omap, &from, &to, usize::MAX)? {
-                        self.kv.set(Table::Omap, k, None);
+                        self.changes.overlay.set(Table::Omap, &k, None);
                     }
                 }
             }
@@ -334,15 +341,14 @@ impl<'a> Stage<'a> {
             Some(bits) => drop(colls.insert(coll, bits)),
             None => drop(colls.remove(&coll)),
         }
-        let value = bits.map(|b| Bytes::copy_from_slice(&b.to_le_bytes()));
-        self.kv.set(Table::Coll, key::coll(coll), value);
+        self.changes.put(Table::Coll, &key::coll(coll), bits.as_ref());
     }
 
     /// Rows with the changes of this transaction.
     fn rows(&mut self, table: Table, from: &[u8], to: &[u8], max: usize) -> Result<Vec<(Vec<u8>, Bytes)>> {
         self.write_rows()?;
         let mut out = Vec::new();
-        self.state.layers.scan(Some(&self.kv), table, from, to, &mut |k, v| {
+        self.state.layers.scan(Some(&self.changes.overlay), table, from, to, &mut |k, v| {
             out.push((k.to_vec(), v.clone()));
             if out.len() >= max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
@@ -356,16 +362,16 @@ impl<'a> Stage<'a> {
         let known = self.state.layers.scanned().keys(Table::Object, first, end);
         let Some(known) = known else { return Ok(!self.rows(Table::Object, first, end, 1)?.is_empty()) };
         self.write_rows()?;
-        let stays = |key: &Vec<u8>| self.kv.get(Table::Object, key).is_none_or(|row| row.is_some());
+        let stays = |key: &Vec<u8>| self.changes.overlay.get(Table::Object, key).is_none_or(|row| row.is_some());
         let is_inside = |key: &[u8]| first <= key && key < end;
-        let is_new = self.kv.rows(Table::Object).any(|(key, row)| row.is_some() && is_inside(key));
+        let is_new = self.changes.overlay.rows(Table::Object).any(|(key, row)| row.is_some() && is_inside(key));
         Ok(is_new || known.iter().any(stays))
     }
 
     fn slot(&mut self, key: &[u8]) -> Result<&mut Slot> {
         if !self.slots.contains_key(key) {
             let cached = self.shared.lock_onodes().take(key);
-            let onode = cached.map_or_else(|| read_onode(self.state, key), Ok)?.map(Arc::unwrap_or_clone);
+            let onode = cached.map_or_else(|| read_onode(self.state, key), Ok)?;
             self.slots.insert(key.to_vec(), Slot { onode, edit: Edit::Clean });
         }
         Ok(self.slots.get_mut(key).expect("just put there"))
@@ -386,7 +392,7 @@ impl<'a> Stage<'a> {
         let key = key::object(coll, oid);
         if self.slot(&key)?.onode.is_none() {
             let id = self.new_id();
-            *self.slot(&key)? = Slot { onode: Some(Onode { id, ..Onode::default() }), edit: Edit::Dirty };
+            *self.slot(&key)? = Slot { onode: Some(Arc::new(Onode { id, ..Onode::default() })), edit: Edit::Dirty };
         }
         Ok(key)
     }
@@ -394,7 +400,7 @@ impl<'a> Stage<'a> {
     /// Changes an existing object.
     fn edit(&mut self, key: &[u8], change: impl FnOnce(&mut Self, &mut Onode) -> Result<()>) -> Result<()> {
         let mut onode = self.slot(key)?.onode.take().expect("the caller made it or looked");
-        let changed = change(self, &mut onode);
+        let changed = change(self, Arc::make_mut(&mut onode));
         *self.slot(key)? = Slot { onode: Some(onode), edit: Edit::Dirty };
         changed
     }
@@ -418,7 +424,7 @@ impl<'a> Stage<'a> {
 
     /// Accounts for a change of one object's data.
     fn count(&mut self, key: &[u8], slack: i64) {
-        self.space.add(key::pool(key), Counts { slack, ..std::mem::take(&mut self.counts) });
+        self.changes.overlay.space.add(key::pool(key), Counts { slack, ..std::mem::take(&mut self.counts) });
     }
 
     fn edit_if_exists(
@@ -433,7 +439,7 @@ impl<'a> Stage<'a> {
 
     fn source(&mut self, coll: Coll, oid: &GHObject) -> Result<Onode> {
         let found = match self.holds(coll, oid)? {
-            true => self.slot(&key::object(coll, oid))?.onode.clone(),
+            true => self.slot(&key::object(coll, oid))?.onode.as_deref().cloned(),
             false => None,
         };
         found.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()).into())
@@ -441,7 +447,7 @@ impl<'a> Stage<'a> {
 
     fn remove(&mut self, key: &[u8]) -> Result<()> {
         let slot = self.slot(key)?;
-        let Some(mut onode) = slot.onode.take() else { return Ok(()) };
+        let Some(mut onode) = slot.onode.take().map(Arc::unwrap_or_clone) else { return Ok(()) };
         slot.edit = Edit::Dirty;
         let slack = self.slack(&onode)?;
         self.drop_blocks_from(&mut onode, 0)?;
@@ -450,7 +456,7 @@ impl<'a> Stage<'a> {
         self.clear_omap(&mut onode);
         if onode.chunked {
             self.chunks.retain(|(id, _), _| *id != onode.id);
-            self.kv.drop_numbered(Table::Chunk, onode.id);
+            self.changes.overlay.drop_numbered(Table::Chunk, onode.id);
         }
         Ok(())
     }
@@ -464,7 +470,7 @@ impl<'a> Stage<'a> {
         slot.edit = Edit::Dirty;
         let onode = slot.onode.take();
         if key::pool(from) != key::pool(&to) {
-            self.move_space(onode.as_ref(), from, &to)?;
+            self.move_space(onode.as_deref(), from, &to)?;
         }
         self.slots.insert(to, Slot { onode, edit: Edit::Dirty });
         Ok(())
@@ -479,8 +485,8 @@ impl<'a> Stage<'a> {
                 counts += Counts::chunk(&self.chunk_of(onode, number)?.0);
             }
         }
-        self.space.add(key::pool(from), -counts);
-        self.space.add(key::pool(to), counts);
+        self.changes.overlay.space.add(key::pool(from), -counts);
+        self.changes.overlay.space.add(key::pool(to), counts);
         Ok(())
     }
 
@@ -509,7 +515,7 @@ impl<'a> Stage<'a> {
 
     fn clear_omap(&mut self, onode: &mut Onode) {
         if onode.omap_id != 0 {
-            self.kv.drop_numbered(Table::Omap, onode.omap_id);
+            self.changes.overlay.drop_numbered(Table::Omap, onode.omap_id);
             onode.omap_id = 0;
         }
         onode.omap_header.clear();
@@ -520,25 +526,22 @@ impl<'a> Stage<'a> {
         for (key, slot) in &mut self.slots {
             if slot.edit == Edit::Dirty {
                 slot.edit = Edit::Written;
-                self.kv.set(Table::Object, key.clone(), slot.onode.as_ref().map(|o| denc::to_bytes(o, 0)));
+                self.changes.put(Table::Object, key, slot.onode.as_deref());
             }
         }
         for ((id, number), (chunk, dirty)) in &mut self.chunks {
             if std::mem::take(dirty) {
-                let row = (!chunk.0.is_empty()).then(|| denc::to_bytes(chunk, 0));
-                self.kv.set(Table::Chunk, chunk_key(*id, *number), row);
+                self.changes.put(Table::Chunk, &chunk_key(*id, *number), Some(&*chunk).filter(|c| !c.0.is_empty()));
             }
         }
         for (id, (owners, dirty)) in &mut self.chunk_owners {
             if std::mem::take(dirty) {
-                let row = (!owners.is_empty()).then(|| denc::to_bytes(owners, 0));
-                self.kv.set(Table::ChunkOwners, owners_key(*id), row);
+                self.changes.put(Table::ChunkOwners, &owners_key(*id), Some(&*owners).filter(|o| !o.is_empty()));
             }
         }
         for (group, (owners, dirty)) in &mut self.owners {
             if std::mem::take(dirty) {
-                let row = (!owners.is_empty()).then(|| denc::to_bytes(owners, 0));
-                self.kv.set(Table::Shared, group_key(*group), row);
+                self.changes.put(Table::Shared, &group_key(*group), Some(&*owners).filter(|o| !o.is_empty()));
             }
         }
         Ok(())

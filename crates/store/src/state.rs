@@ -220,7 +220,12 @@ impl Shared {
 
     /// The maximum size of a log record.
     pub fn record_max(&self) -> usize {
-        self.log_bytes() as usize / 8
+        (self.log_bytes() / RECORDS_PER_LOG) as usize
+    }
+
+    /// Data and changed rows may each take half of a record. For few bytes, the size of the log need not be asked for.
+    pub fn exceeds_half_a_record(&self, bytes: usize) -> bool {
+        bytes as u64 > LOG_MIN.min(self.wal_ring) / RECORDS_PER_LOG / 2 && bytes > self.record_max() / 2
     }
 
     /// The usable size of the log: if the file system is low on space, no more than the file already has.
@@ -252,8 +257,8 @@ impl Shared {
         self.space().is_some_and(|space| space.free < (self.size / 2).min(REUSE_BELOW))
     }
 
-    // A poisoned lock is no problem: the panic has already ended the operation, and the state itself is only changed by
-    // moves, which cannot panic half-way.
+    // A poisoned lock is no problem: the panic has already ended the operation, and a transaction is only added to the
+    // state once it is complete.
     pub fn read_state(&self) -> RwLockReadGuard<'_, State> {
         self.state.read().unwrap_or_else(|p| p.into_inner())
     }
@@ -384,6 +389,8 @@ const CHUNK_CACHE_MAX: usize = 32 << 20;
 const CACHE_MIN: usize = 28 << 20;
 /// The minimum size of the log file, unless the ring is smaller.
 const LOG_MIN: u64 = 4 << 20;
+/// How many of the largest records the log has space for.
+const RECORDS_PER_LOG: u64 = 8;
 
 /// Space that only checkpoints and deletes may use, so that they work on a full disk.
 pub fn reserve(size: u64) -> u64 {

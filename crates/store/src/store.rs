@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -22,10 +22,10 @@ use crate::pack::PackedWrites;
 use crate::priority;
 use crate::raw::{self, DeviceError, DevicePaths, SharedAllocator};
 use crate::reader::Reader;
-use crate::record::{Meta, Record, encode_meta};
+use crate::record::{Meta, Record};
 use crate::recover::{Claimed, find_blocks, has_shared_blocks, open_existing, read_colls, recover};
 use crate::scratch;
-use crate::stage::{Stage, SubmitError};
+use crate::stage::{Changes, Stage, SubmitError};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
 use crate::superblock::{self, Superblock, SuperblockError};
 use crate::wal::WalError;
@@ -110,6 +110,8 @@ pub struct Store {
     committer: Arc<Committer>,
     pub(crate) reader: Reader,
     threads: Vec<JoinHandle<()>>,
+    /// Empty, for the next transaction.
+    spare_changes: Mutex<Option<Box<Changes>>>,
     meta: SortedMap<String, String>,
     _lock: Option<File>,
 }
@@ -325,6 +327,7 @@ impl Store {
             committer: Arc::new(Committer::new(shared.clone(), wal)),
             reader: Reader { shared },
             threads: Vec::new(),
+            spare_changes: Mutex::default(),
             meta: superblock.meta.clone(),
             _lock: None,
         })
@@ -393,35 +396,53 @@ impl Store {
         if let Some(why) = shared.failed.get() {
             return Err(SubmitError::Failed(why.clone()));
         }
+        // Taken out, so that nothing of a transaction remains even after a panic.
+        let spare = || self.spare_changes.lock().unwrap_or_else(|p| p.into_inner());
+        let mut changes = spare().take().unwrap_or_default();
+        let applied = self.apply(token, txn, packed, &mut changes);
+        changes.overlay.clear();
+        *spare() = applied.is_ok().then_some(changes);
+        applied
+    }
+
+    fn apply(
+        &self,
+        token: u64,
+        txn: &Transaction,
+        packed: &PackedWrites,
+        changes: &mut Changes,
+    ) -> Result<(), SubmitError> {
+        let shared = &self.reader.shared;
         let mut state = shared.write_state();
         let state = &mut *state;
-        let mut staged = Stage::run(shared, state, txn, packed)?;
-        let meta = encode_meta(&staged.changes, state.next_id);
-        let meta = match meta.len() > shared.record_max() / 2 {
-            true => Meta::Spilled(staged.spill_meta(shared, state, &meta)?),
+        let mut staged = Stage::run(shared, state, changes, txn, packed)?;
+        let meta = changes.encode(state.next_id);
+        let changes = &mut changes.overlay;
+        let meta = match shared.exceeds_half_a_record(meta.len()) {
+            true => {
+                let spilled = staged.spill_meta(shared, state, &meta)?;
+                changes.freed.extend(&spilled.runs);
+                Meta::Spilled(spilled)
+            }
             false => Meta::Inline(meta),
         };
         let record = Record::new(meta, std::mem::take(&mut staged.logged));
         let pieces = record.pieces.iter().chain(&staged.direct);
         shared.lock_pending().extend(pieces.map(|p| (p.phys, p.clone())));
-        let mut onodes = shared.lock_onodes();
-        staged.onodes.into_iter().for_each(|(key, onode)| onodes.insert(key, onode));
-        drop(onodes);
-        let mut chunks = shared.lock_chunks();
-        staged.chunks.into_iter().for_each(|(key, chunk)| chunks.insert(key, chunk));
-        drop(chunks);
-        let freed: u64 = staged.changes.freed.iter().map(|(_, n)| n).sum();
+        staged.fill_caches(shared);
+        let freed: u64 = changes.freed.iter().map(|(_, n)| n).sum();
         state.pending_free += freed;
         if !staged.direct.is_empty() {
             state.replaced_by_large += freed;
         }
-        state.space.merge(&staged.space);
-        state.may_share_blocks |= staged.changes.rows(Table::Shared).next().is_some();
-        state.layers.merge(staged.changes);
+        state.space.merge(&changes.space);
+        state.may_share_blocks |= changes.rows(Table::Shared).next().is_some();
+        state.layers.merge(changes);
         state.colls = staged.colls.unwrap_or_else(|| std::mem::take(&mut state.colls));
         state.next_txn += 1;
         state.active_log_bytes += log_bytes(&record);
-        let full = state.freeze_point.is_reached(state.layers.active.bytes as u64, shared.options.overlay_bytes as u64)
+        let in_memory = state.layers.active.mem_bytes() as u64;
+        let full = state.freeze_point.is_reached(in_memory, shared.options.overlay_bytes as u64)
             || state.freeze_point.is_reached(state.active_log_bytes, shared.freeze_bytes())
             // One at a time: checkpoints may be slower than the writes.
             || state.replaced_by_large >= RETURN_AFTER && state.layers.frozen.is_empty();

@@ -12,9 +12,9 @@ use crate::space::Counts;
 impl Stage<'_> {
     pub(super) fn chunk(&mut self, id: u64, number: u64) -> Result<&mut (Chunk, bool)> {
         if !self.chunks.contains_key(&(id, number)) {
-            let chunk = match self.kv.get(Table::Chunk, &chunk_key(id, number)) {
+            let chunk = match self.changes.overlay.get(Table::Chunk, &chunk_key(id, number)) {
                 Some(None) => Chunk::default(),
-                Some(Some(row)) => decode_row(Table::Chunk, row.clone())?,
+                Some(Some(row)) => decode_row(Table::Chunk, row)?,
                 None => {
                     let cached = self.shared.lock_chunks().take(&(id, number));
                     Arc::unwrap_or_clone(cached.map_or_else(|| read_chunk(self.state, id, number), Ok)?)

@@ -155,12 +155,13 @@ impl Stage<'_> {
     pub(super) fn route(&mut self, pieces: Vec<Piece>) {
         let bytes: usize = pieces.iter().map(|p| p.data.len()).sum();
         if bytes >= self.shared.options.large_write
-            || self.logged_bytes + bytes > LOGGED_MAX.min(self.shared.record_max() / 2)
+            || self.logged_bytes + bytes > LOGGED_MAX
+            || self.shared.exceeds_half_a_record(self.logged_bytes + bytes)
         {
             self.direct.extend(pieces);
         } else {
             self.logged_bytes += bytes;
-            self.logged.extend(pieces);
+            self.logged.extend(pieces.into_iter().map(|piece| Piece { cached: !self.is_small_uncached, ..piece }));
         }
     }
 
@@ -175,9 +176,9 @@ impl Stage<'_> {
         }
         let mut free = self.state.alloc.lock();
         free.reuse_first = self.shared.should_reuse_blocks();
-        let runs = free.alloc(n).ok_or(no_space)?;
+        let runs = if self.is_small_uncached { free.alloc_apart(n) } else { free.alloc(n) }.ok_or(no_space)?;
         drop(free);
-        self.allocated.extend(&runs);
+        self.changes.overlay.taken.extend(&runs);
         Ok(runs)
     }
 

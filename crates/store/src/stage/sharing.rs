@@ -51,7 +51,7 @@ impl Stage<'_> {
     /// Whether the block still has an owner.
     fn take_owner(&mut self, phys: Phys) -> Result<bool> {
         if !self.is_shared(phys)? {
-            self.kv.free_block(phys);
+            self.changes.overlay.free_block(phys);
             return Ok(false);
         }
         let (group, bit) = place(phys);
@@ -120,18 +120,18 @@ impl Stage<'_> {
                 let chunk: Chunk = decode_row(Table::Chunk, row.clone())?;
                 self.share(&chunk)?;
                 self.counts += Counts::chunk(&chunk);
-                self.kv.set(Table::Chunk, key::numbered(clone.id, &k[8..]), Some(row));
+                self.changes.overlay.set(Table::Chunk, &key::numbered(clone.id, &k[8..]), Some(&row));
             }
         }
         if source.omap_id != 0 {
             clone.omap_id = self.new_id();
             for (k, value) in self.numbered_rows(Table::Omap, source.omap_id)? {
-                self.kv.set(Table::Omap, key::numbered(clone.omap_id, &k[8..]), Some(value));
+                self.changes.set_omap(clone.omap_id, &k[8..], Some(&value));
             }
         }
         let slack = self.slack(&clone)?;
         self.count(&dest, slack);
-        self.slots.insert(dest, Slot { onode: Some(clone), edit: Edit::Dirty });
+        self.slots.insert(dest, Slot { onode: Some(clone.into()), edit: Edit::Dirty });
         Ok(())
     }
 

@@ -26,7 +26,7 @@ mod merge;
 mod segment;
 mod storage;
 #[cfg(test)]
-mod tests;
+pub mod tests;
 mod tidy;
 mod usage;
 mod version;
@@ -489,7 +489,7 @@ impl Writer {
                 dropped.limit_to(self.room_to_merge() / 2);
             }
             let mut gone = dropped.next()?;
-            for (row, value) in changes.rows(table) {
+            for (row, value) in changes.sorted_rows(table) {
                 key.clear();
                 key.push(table as u8);
                 key.extend_from_slice(row);
@@ -501,7 +501,7 @@ impl Writer {
                 }
                 // Much is removed soon after it was written, log entries above all.
                 if value.is_some() || older.may_have(&key)? {
-                    run.push(self, &key, value.as_deref())?;
+                    run.push(self, &key, value)?;
                 }
             }
             while let Some(next) = gone {

@@ -10,10 +10,10 @@ use crate::sim::{CrashLoss, SimDisk};
 
 type Model = BTreeMap<(Table, Vec<u8>), Bytes>;
 
-struct Rng(u64);
+pub struct Rng(pub u64);
 
 impl Rng {
-    fn below(&mut self, n: u64) -> u64 {
+    pub fn below(&mut self, n: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % n
     }
@@ -32,7 +32,7 @@ fn changes(rng: &mut Rng, model: &mut Model, used: &mut Bitmap, number: u64) -> 
             Some(value) => drop(model.insert((table, key.clone()), value)),
             None => drop(model.remove(&(table, key.clone()))),
         }
-        overlay.set(table, key, value);
+        overlay.set(table, &key, value.as_deref());
     }
     if rng.below(3) == 0 {
         let (table, id) = ([Table::Chunk, Table::Omap][rng.below(2) as usize], number / 4 + rng.below(3));
@@ -165,7 +165,7 @@ fn damage_ends_the_store_at_the_next_commit_and_is_looked_for_when_it_opens_agai
     let base = TreeBase::open(disk.kv.clone(), 0).unwrap();
     let change = |key: u8| {
         let mut overlay = Overlay::default();
-        overlay.set(Table::Coll, vec![key], Some(Bytes::from_static(b"a value that can be found")));
+        overlay.set(Table::Coll, &[key], Some(b"a value that can be found"));
         overlay
     };
     base.apply(&change(1), Mark::first()).unwrap();
@@ -192,7 +192,7 @@ fn a_removal_is_stored_only_while_there_is_something_to_remove() {
     let key = |i: u8| [&9u64.to_be_bytes()[..], &[i]].concat();
     let change = |value: Option<Bytes>| {
         let mut overlay = Overlay::default();
-        (0..100).for_each(|i| overlay.set(Table::Omap, key(i), value.clone()));
+        (0..100).for_each(|i| overlay.set(Table::Omap, &key(i), value.as_deref()));
         base.apply(&overlay, Mark::first()).unwrap();
         base.refresh().unwrap();
         base.visible().version.runs.len()
@@ -211,13 +211,13 @@ fn space_at_the_end_goes_back_to_the_file_system() {
     let value = Bytes::from(vec![7; 1 << 20]);
     let key = |i: u8| vec![0, 0, 0, 0, 0, 0, 0, 9, i];
     let mut overlay = Overlay::default();
-    (0..40).for_each(|i| overlay.set(Table::Omap, key(i), Some(value.clone())));
+    (0..40).for_each(|i| overlay.set(Table::Omap, &key(i), Some(&value)));
     base.apply(&overlay, Mark::first()).unwrap();
     assert!(disk.kv.len() > 40 << 20);
     for _ in 0..60 {
         let mut overlay = Overlay::default();
         overlay.drop_numbered(Table::Omap, 9);
-        overlay.set(Table::Coll, vec![1], Some(Bytes::new()));
+        overlay.set(Table::Coll, &[1], Some(&[]));
         base.refresh().unwrap();
         base.apply(&overlay, Mark::first()).unwrap();
     }
@@ -248,7 +248,7 @@ fn a_damaged_map_of_used_blocks_is_made_again_from_the_rows() {
     let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
     let chunk = Chunk([7, 9].map(|phys| Block::Plain { phys, crc: 0 }).into());
     let mut overlay = Overlay::default();
-    overlay.set(Table::Chunk, chunk_key(1, 0), Some(denc::to_bytes(&chunk, 0)));
+    overlay.set(Table::Chunk, &chunk_key(1, 0), Some(&denc::to_bytes(&chunk, 0)));
     overlay.taken = vec![(7, 1), (9, 1)];
     base.apply(&overlay, Mark::first()).unwrap();
     let (used, space) = base.usage().unwrap().unwrap();
@@ -338,7 +338,7 @@ fn indexes_stay_within_their_limit() {
     let disk = SimDisk::new();
     let base = TreeBase::open(disk.kv.clone(), 2000).unwrap();
     let mut overlay = Overlay::default();
-    (0..5000_u32).for_each(|i| overlay.set(Table::Object, i.to_be_bytes().into(), Some(vec![i as u8; 50].into())));
+    (0..5000_u32).for_each(|i| overlay.set(Table::Object, &i.to_be_bytes(), Some(&[i as u8; 50])));
     base.apply(&overlay, Mark::first()).unwrap();
     base.refresh().unwrap();
     for i in (0..5000_u32).map(|i| i * 7919 % 5000) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use sorted::SortedMap;
 use store::{Geometry, OpenError, Options, ReadRequest, RingReads, Store, StoreEvent, SuperblockError, fsck};
-use types::{GHObject, HObject, Uuid};
+use types::{GHObject, HObject, Uuid, op_flag};
 
 use crate::gen_txn::{Rng, apply_both, contents, first_txn, options, txn};
 
@@ -139,6 +139,34 @@ fn large_and_small_data_is_the_same_from_memory_and_from_the_disk() {
         }
     }
     store.close().unwrap();
+    assert_eq!(fsck(&dir.0), []);
+}
+
+#[test]
+fn small_writes_that_bypass_the_page_cache_replace_what_it_has() {
+    let (dir, coll, oid) = (Dir::new("uncached"), Coll::Meta, crate::gen_txn::object(1));
+    let (mut rng, mut image) = (Rng(4), vec![0; 2 << 20]);
+    for round in 0..6 {
+        let store = Store::open(&dir.0, Options::default(), |_| {}).unwrap();
+        if round == 0 {
+            store.submit(0, &first_txn()).unwrap();
+        }
+        for token in 1..3000 {
+            let (at, data) = (4096 * (token as usize % 512), rng.next().to_le_bytes().repeat(512));
+            image[at..at + 4096].copy_from_slice(&data);
+            // As on an OSD that is the primary of a third of its PGs.
+            let fadvise = if rng.below(3) == 0 { 0 } else { op_flag::FADVISE_DONTNEED };
+            let ops = vec![TxOp::Write { coll, oid: oid.clone(), off: at as u64, data: data.into(), fadvise }];
+            store.submit(token, &Transaction { ops }).unwrap();
+            let at = 4096 * rng.below(token.min(512)) as usize;
+            let found = store.read(coll, &oid, at as u64, 4096).unwrap().unwrap();
+            assert!(found == image[at..at + 4096], "round {round}, write {token}");
+        }
+        assert!(store.reader().read_from_disk(coll, &oid, 0, u64::MAX).unwrap().unwrap() == image);
+        if round % 2 == 1 {
+            store.close().unwrap();
+        }
+    }
     assert_eq!(fsck(&dir.0), []);
 }
 

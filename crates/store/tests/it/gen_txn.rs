@@ -7,7 +7,7 @@ use denc::ByteStr;
 use os::{Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{Geometry, Options, Role, Store, Superblock};
-use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid};
+use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid, op_flag};
 
 /// SplitMix64: small, seeded, the same everywhere.
 pub struct Rng(pub u64);
@@ -165,7 +165,7 @@ fn length(rng: &mut Rng) -> u64 {
 pub fn op(rng: &mut Rng) -> TxOp {
     let (oid, dest) = (object(rng.below(5)), object(rng.below(5)));
     let coll = coll_of(rng, &oid);
-    match rng.below(43) {
+    match rng.below(46) {
         0 => TxOp::Touch { coll, oid },
         1 => TxOp::Create { coll, oid },
         2..12 => {
@@ -188,6 +188,12 @@ pub fn op(rng: &mut Rng) -> TxOp {
         37 => TxOp::MoveRename { coll, oid, dest_coll: coll_of(rng, &dest), dest },
         38..40 => TxOp::Clone { coll, oid, dest },
         40..42 => TxOp::CloneRange { coll, oid, dest, off: offset(rng), len: length(rng), dest_off: offset(rng) },
+        // Whole blocks, as a replica writes them.
+        42..45 => {
+            let (fill, len) = (rng.next(), 4096 * (1 + rng.below(4)));
+            let data = (0..len).map(|i| fill.wrapping_add(i + i / 4096) as u8).collect();
+            TxOp::Write { coll, oid, off: 4096 * rng.below(80), data, fadvise: op_flag::FADVISE_DONTNEED }
+        }
         _ => TxOp::SetAllocHint { coll, oid, object_size: 1, write_size: 1, flags: rng.below(1 << 10) as u32 },
     }
 }
