@@ -51,13 +51,16 @@ pub struct Start {
 }
 
 impl Start {
-    /// `14:00`, `14:00:00+02:00`, or the same after a date, which is ignored.
+    /// `14:00`, `14:00:00+02:00`, or the same after a date, which is ignored; also `2pm` and `2:30 PM`.
     ///
     /// # Errors
     /// If the time is invalid.
     pub fn parse(text: &str) -> Result<Self> {
         let bad = |why: &str| Failure::invalid(format!("Invalid start time {text}: {why}: {text}"));
         let unknown = || bad("Unknown string format");
+        if let Some(minutes) = twelve_hour_time(text) {
+            return Ok(Self { minutes, zone: None });
+        }
         let (before_minutes, _) = text.split_once(':').ok_or_else(unknown)?;
         let time = text[before_minutes.rfind(['T', ' ']).map_or(0, |end_of_date| end_of_date + 1)..].trim();
         let (time, zone) = time.split_at(time.find(['+', '-', 'Z', 'U', 'G']).unwrap_or(time.len()));
@@ -82,6 +85,15 @@ impl Start {
         let shift = self.zone.map_or(0, |zone| clock.utc_offset / 60 - zone);
         (self.minutes + shift).rem_euclid(DAY.cast_signed()).cast_unsigned()
     }
+}
+
+/// The minutes since midnight of `2pm` or `2:30 AM`.
+fn twelve_hour_time(text: &str) -> Option<i32> {
+    let text = text.trim().to_ascii_lowercase();
+    let (time, since) = text.strip_suffix("am").zip(Some(0)).or(text.strip_suffix("pm").zip(Some(12)))?;
+    let time = time.trim_end();
+    let (hour, minute) = hour_and_minute(time).or_else(|| hour_and_minute(&format!("{time}:00")))?;
+    (hour <= 12 && minute < 60).then_some((since + hour % 12) * 60 + minute)
 }
 
 /// `14:30`, with or without seconds.
@@ -193,6 +205,9 @@ mod tests {
         let zones = ["14:00+02", "14:00:00 +02:00", "14:00 UTC", "Jan 1 2020 14:00 -0500", "14:00+2h"];
         let zones = zones.map(|text| Start::parse(text).ok().and_then(|start| start.zone));
         assert_eq!(zones, [Some(120), Some(120), Some(0), Some(-300), None]);
+        let halves = ["2pm", "2:30 PM", "12am", "12:05pm", "13pm", "pm"];
+        let halves = halves.map(|text| Start::parse(text).map(|start| start.to_string()).unwrap_or_default());
+        assert_eq!(halves, ["14:00:00", "14:30:00", "00:00:00", "12:05:00", "", ""]);
         assert_eq!(Start::parse("noon").unwrap_err().text, "Invalid start time noon: Unknown string format: noon");
         assert_eq!(Start::parse("25:00").unwrap_err().text, "Invalid start time 25:00: hour must be in 0..23: 25:00");
     }
