@@ -47,6 +47,12 @@ class Asker:
             self.cluster, self.pid = cluster, os.getpid()
         return self.cluster
 
+    def close(self) -> None:
+        """Without this, librados's threads may abort the process while it exits."""
+        if self.cluster is not None and self.pid == os.getpid():
+            self.cluster.shutdown()
+        self.cluster = None
+
     def parse(self, target: tuple[str, str], words: tuple[str, ...]) -> dict[str, Any]:
         import ceph_argparse
         key = target[0], words

@@ -117,7 +117,8 @@ class Clients:
 
     def __init__(self, conf):
         self.conf = conf
-        self.ask = Asker(conf).ask
+        self.asker = Asker(conf)
+        self.ask = self.asker.ask
 
     @property
     def env(self):

@@ -299,6 +299,15 @@ def both_print_the_same(t: Context) -> None:
 
 
 @test
+def the_program_can_be_called_as_rbd(t: Context) -> None:
+    images = Images(t)
+    with tempfile.TemporaryDirectory() as folder:
+        os.symlink(os.path.abspath(t.binary), folder + '/rbd')
+        t.clients.run(folder + '/rbd', '-p', images.pool, 'create', '--size', '8M', 'disk')
+    assert images.debian('ls').text == 'disk\n'
+
+
+@test
 def the_manuals_commands_work_as_written(t: Context) -> None:
     with open(os.path.join(ROOT, 'docs', 'IMAGES.md')) as f:
         block = f.read().split('<!-- images -->')[1].split('```')[1].removeprefix('sh')

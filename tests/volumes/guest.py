@@ -93,7 +93,7 @@ NETWORK = ['-netdev', 'user,id=net', '-device', 'virtio-net-pci,netdev=net,romfi
 
 
 def rbd_disk(conf: str, pool: str, image: str) -> list[str]:
-    """The image as disk `/dev/vda`, with librbd's cache, as virtual machines usually have it."""
+    """The image as disk `/dev/vda`, without librbd's cache."""
     return [
         '-blockdev', f'driver=rbd,node-name=disk,pool={pool},image={image},conf={conf},discard=unmap,cache.direct=on',
         '-device', 'virtio-blk-pci,drive=disk']

@@ -70,6 +70,7 @@ def main(about: str, test: Callable[[Trial], None]) -> int:
         provide()
         with ExitStack() as stack:
             clients = Clients(given.conf) if given.conf else stack.enter_context(Cluster(given.spirula))
+            stack.callback(clients.asker.close)
             stack.callback(clients.remove_pool, POOL)
             clients.pool(POOL, app='rbd')
             clients.run('rbd', 'pool', 'init', POOL)
