@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -195,6 +196,62 @@ def a_schedule_purges_trash_and_takes_mirror_snapshots(t: Context) -> None:
     assert snapshot['name'].startswith('.mirror.primary.') and snapshot['namespace']['state'] == 'primary', snapshot
     rbd('mirror', 'snapshot', 'schedule', 'rm', '-p', pool, '--image', 'kept')
     rbd('trash', 'purge', 'schedule', 'rm', '-p', pool)
+
+
+#: Writes to an image, and keeps it open.
+HOLDER = """
+import sys, rados, rbd
+pool, name = sys.argv[1].split('/')
+with rados.Rados(conffile='') as cluster, rbd.Image(cluster.open_ioctx(pool), name) as image:
+    image.write(b'x', 0)
+    image.flush()
+    print('written', flush=True)
+    sys.stdin.read()
+"""
+
+
+@contextmanager
+def held(clients: Clients, image: str) -> Iterator[None]:
+    """An image whose lock is held by a client that has written to it. The client is killed in the end."""
+    command = [sys.executable, '-c', HOLDER, image]
+    with subprocess.Popen(command, env=clients.env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        try:
+            assert holder.stdout and holder.stdout.readline() == b'written\n'
+            yield
+        finally:
+            holder.kill()
+
+
+@test
+def a_schedule_takes_mirror_snapshots_of_images_with_a_journal(t: Context) -> None:
+    pool, rbd = with_images(t)
+    rbd('mirror', 'pool', 'enable', pool, 'image')
+    rbd('mirror', 'pool', 'peer', 'add', pool, 'client.x@elsewhere', '--direction', 'rx-tx')
+    closed, used, abandoned = images = [f'{pool}/{name}' for name in ('closed', 'used', 'abandoned')]
+    for image in images:
+        rbd('create', '--size', '16M', '--image-feature', 'layering,exclusive-lock,journaling', '--journal-object-size', '64K', image)
+        rbd('mirror', 'image', 'enable', image, 'snapshot')
+        rbd('bench', '--io-type', 'write', '--io-size', '4K', '--io-total', '1M', image)
+
+    def taken(image: str) -> int:
+        return sum(s['namespace']['complete'] for s in told(rbd('snap', 'ls', '--all', image, '--format', 'json'))) - 1
+
+    def locks(image: str) -> list[dict[str, str]]:
+        return told(rbd('lock', 'ls', image, '--format', 'json'))
+
+    with held(t.clients, abandoned):
+        pass
+    with held(t.clients, used):
+        owner = locks(used)
+        rbd('mirror', 'snapshot', 'schedule', 'add', '-p', pool, '1m')
+        t.clients.wait('mirror snapshots', lambda: taken(closed) and taken(used), 90, 2)
+        assert owner and locks(used) == owner
+    advice = f'`rbd mirror image snapshot {abandoned}`'
+    t.clients.wait('the advice', lambda: advice in t.clients.ceph('log', 'last', '200').text, 100, 2)
+    assert taken(abandoned) == 0
+    rbd('mirror', 'snapshot', 'schedule', 'rm', '-p', pool)
+    rbd('mirror', 'image', 'snapshot', abandoned)
+    assert taken(abandoned) == 1
 
 
 @test

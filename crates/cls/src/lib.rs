@@ -33,7 +33,7 @@ mod refcount;
 pub mod testing;
 mod version;
 
-pub use journal::Tag as JournalTag;
+pub use journal::{Client as JournalClient, Tag as JournalTag};
 
 /// A positive number of `types::errno`.
 pub type Errno = i32;

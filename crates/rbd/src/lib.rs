@@ -32,6 +32,7 @@ pub mod directory;
 mod flatten;
 mod header;
 mod image;
+mod journal;
 #[cfg(test)]
 mod killed;
 mod layout;

@@ -13,7 +13,8 @@ use types::{SNAP_HEAD, SnapId};
 use crate::clone::{IMPLICIT, inherited_metadata};
 use crate::cluster::{Pool, Result};
 use crate::header::{Header, Snap};
-use crate::image::Image;
+use crate::image::{Image, Writer};
+use crate::journal;
 use crate::notify::Operation;
 use crate::snapshot::{Quiesce, missing_is_fine};
 
@@ -117,7 +118,7 @@ pub fn mirroring(pool: &Pool, id: &str, header: &Header) -> Result<Option<Mirror
 /// Whether the last one who wrote to the journal was a client of this cluster (Ceph: `Journal::is_tag_owner`).
 fn owns_journal(pool: &Pool, id: &str) -> Result<bool> {
     const PAGE: u64 = 64;
-    let (oid, mut last) = (format!("journal.{id}"), JournalTag::default());
+    let (oid, mut last) = (journal::header_object(id), JournalTag::default());
     loop {
         // As the client of the image itself, which has no name, and for all classes of tags.
         let input = to_bytes(&(last.tid, (PAGE, (ByteStr::default(), None::<u64>))), 0);
@@ -185,8 +186,17 @@ impl Image {
     /// Creates a snapshot for the pool's peers. `random` makes its name unique.
     ///
     /// # Errors
-    /// EINVAL if the image is not mirrored with snapshots, is not the primary one, or has no peers.
+    /// EINVAL if the image is not mirrored with snapshots, is not the primary one, or has no peers. EUCLEAN if its
+    /// journal must be replayed first.
     pub fn mirror_snapshot(&self, random: &str) -> Result<SnapId> {
+        if !self.header()?.has(features::JOURNALING) || self.owner.is_none() {
+            return self.add_mirror_snapshot(random);
+        }
+        // No other cluster reads the journal of such an image, so it need not mention the snapshot.
+        Writer::open_despite(features::JOURNALING, &self.meta, &self.name, &self.id)?.add_mirror_snapshot(random)
+    }
+
+    fn add_mirror_snapshot(&self, random: &str) -> Result<SnapId> {
         let global = global_id(self.pool(), &self.id)?;
         let peer_uuids = peers(self.pool())?;
         if peer_uuids.is_empty() || !is_primary(&self.header()?) {
@@ -294,10 +304,11 @@ pub(crate) mod tests {
 
     use bytes::Bytes;
     use types::UTime;
+    use types::errno::EUCLEAN;
 
     use super::*;
     use crate::testing::Fake;
-    use crate::{CreateOptions, Writer, create};
+    use crate::{CreateOptions, create};
 
     /// `MIRROR_IMAGE_MODE_JOURNAL`.
     pub(crate) const BY_JOURNAL: u8 = 0;
@@ -445,5 +456,26 @@ pub(crate) mod tests {
         let later: Vec<SnapId> = (0..7).map(|_| take()).collect();
         let left: Vec<SnapId> = mirror_snaps(&image).into_iter().map(|(id, _)| id).collect();
         assert_eq!(left, [base, later[0], later[1], later[2], later[6]]);
+    }
+
+    #[test]
+    fn an_image_with_a_journal_gets_mirror_snapshots_unless_that_must_be_replayed() {
+        let pool = Arc::new(Fake::default()).pool(10);
+        let id = create(&pool, "disk", 1 << 20, &CreateOptions::default()).expect("created");
+        enable_with_peer(&pool, &Writer::open(&pool, "disk").expect("open"));
+        journal::tests::enable(&pool, &id);
+        let mut names = 0..;
+        let mut take = || {
+            let name = names.next().expect("endless").to_string();
+            Writer::open(&pool, "disk").expect("open").mirror_snapshot(&name).map(drop)
+        };
+        assert_eq!(take(), Ok(()));
+        for entry in [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (2, 0)] {
+            journal::tests::append(&pool, &id, entry);
+            assert_eq!(take(), Err(EUCLEAN), "{entry:?}");
+            journal::tests::commit(&pool, &id, entry);
+            assert_eq!(take(), Ok(()), "{entry:?}");
+        }
+        assert_eq!(mirror_snaps(&Writer::open(&pool, "disk").expect("open")).len(), SNAPSHOTS_MAX);
     }
 }

@@ -8,18 +8,19 @@ use denc::{ByteStr, to_bytes};
 use types::errno::{
     EBLOCKLISTED, EBUSY, ECANCELED, ECHILD, EEXIST, EMLINK, ENOENT, ENOTEMPTY, EOPNOTSUPP, EPERM, EROFS,
 };
-use types::{PoolId, SNAP_HEAD, UTime};
+use types::{SNAP_HEAD, UTime};
 
 use crate::cluster::{Errno, Pool, Result};
 use crate::config::PoolOptions;
 use crate::directory::{self, CHILDREN, TRASH, source, state};
 use crate::header::{Header, Snap, object_name};
 use crate::image::{Image, Writer};
+use crate::journal;
 use crate::migration::{Side, restore};
 use crate::mirror;
 use crate::object_map::map_object;
 use crate::snapshot::missing_is_fine;
-use crate::work::{Progress, each};
+use crate::work::Progress;
 
 /// Which images are moved to the trash instead of being removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -254,7 +255,7 @@ pub(crate) fn finish(pool: &Pool, id: &str, progress: Progress<'_>) -> Result<()
         let _ = set_state(pool, id, state::NORMAL, state::REMOVING);
     })?;
     remove_header(pool, id)?;
-    remove_journal(pool, id)?;
+    journal::remove(pool, id)?;
     pool.change(TRASH, "trash_remove", &to_bytes(&ByteStr::from(id), 0)).or_else(missing_is_fine)
 }
 
@@ -263,27 +264,6 @@ pub(crate) fn remove_header(pool: &Pool, id: &str) -> Result<()> {
         pool.run(pool.object(oid).remove()).map(drop).or_else(missing_is_fine)?;
     }
     Ok(())
-}
-
-/// Removes the journal of an image whose header is gone (Ceph: `journal::RemoveRequest`).
-fn remove_journal(pool: &Pool, id: &str) -> Result<()> {
-    let header = format!("journal.{id}");
-    let splay_width = match pool.ask::<u8>(&header, "journal", "get_splay_width", &[]) {
-        Err(ENOENT) => return Ok(()),
-        width => u64::from(width?),
-    };
-    let first: u64 = pool.ask(&header, "journal", "get_minimum_set", &[])?;
-    let last: u64 = pool.ask(&header, "journal", "get_active_set", &[])?;
-    let data = match pool.ask::<PoolId>(&header, "journal", "get_pool_id", &[])? {
-        other if other >= 0 && other != pool.id => pool.other(other, ByteStr::default()),
-        _ => pool.clone(),
-    };
-    let objects = first.saturating_mul(splay_width)..last.saturating_add(1).saturating_mul(splay_width);
-    each(objects, &crate::quiet, |no| {
-        let oid = format!("journal_data.{}.{id}.{no}", pool.id);
-        data.run(data.object(oid).remove()).map(drop).or_else(missing_is_fine)
-    })?;
-    pool.run(pool.object(header).remove()).map(drop).or_else(missing_is_fine)
 }
 
 /// Removes the data of an image without snapshots.

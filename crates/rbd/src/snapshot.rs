@@ -3,7 +3,7 @@
 use cls::rbd::{BitVector, ChildSpec, SnapshotNamespace, features};
 use denc::{ByteStr, to_bytes};
 use sorted::SortedSet;
-use types::errno::{EBUSY, EEXIST, EINVAL, ENOENT, ENOSYS, EOPNOTSUPP, ESTALE};
+use types::errno::{EBUSY, EEXIST, EINVAL, ENOENT, ENOSYS, EOPNOTSUPP, ESTALE, EUCLEAN};
 use types::{SNAP_HEAD, SnapId};
 
 use crate::cluster::{Errno, Pool, Result};
@@ -14,7 +14,7 @@ use crate::image::{Image, State};
 use crate::notify::{Operation, snap_flag};
 use crate::object_map::{self, ObjectMap, map_object};
 use crate::work::{Progress, each};
-use crate::{lock, remove};
+use crate::{journal, lock, remove};
 
 /// `RBD_PROTECTION_STATUS_*`.
 mod protection {
@@ -92,6 +92,10 @@ impl Image {
         let mut state = self.writable_state_mut()?;
         if state.header.snap_named(name).is_some() {
             return Err(EEXIST);
+        }
+        // The snapshot would lack writes that were acknowledged.
+        if state.header.has(features::JOURNALING) && journal::needs_replay(&self.meta, &self.id)? {
+            return Err(EUCLEAN);
         }
         let added = self.add_snap(&mut state, name, namespace);
         self.drop_unused_snaps(&mut state);

@@ -12,7 +12,7 @@ use rbd::stranded::{Remedy, Search};
 use rbd::{Cluster, Errno, Image, Keep, Pool, Writer};
 use serde_json::{Value, json};
 use sorted::SortedMap;
-use types::errno::{EAGAIN, EBLOCKLISTED, EBUSY, ECANCELED, EINVAL, ENOENT, EOPNOTSUPP};
+use types::errno::{EAGAIN, EBLOCKLISTED, EBUSY, ECANCELED, EINVAL, ENOENT, EOPNOTSUPP, EUCLEAN};
 use types::{PoolId, UTime};
 
 use crate::clock::{self, Clock};
@@ -581,10 +581,12 @@ impl Worker {
         });
     }
 
+    fn pool_name(&self, id: PoolId) -> std::result::Result<String, Errno> {
+        Ok(objects::map(&self.cluster)?.pool_names.get(&id).ok_or(ENOENT)?.to_string())
+    }
+
     fn pool(&self, id: PoolId, nspace: &str) -> std::result::Result<Pool, Errno> {
-        let map = objects::map(&self.cluster)?;
-        let name = map.pool_names.get(&id).ok_or(ENOENT)?.to_string();
-        Pool::open(self.cluster.clone(), &name, nspace)
+        Pool::open(self.cluster.clone(), &self.pool_name(id)?, nspace)
     }
 
     fn check_stopped(&self) -> std::result::Result<(), Errno> {
@@ -602,7 +604,16 @@ impl Worker {
 
     fn mirror(&self, target: &Target) -> std::result::Result<(), Errno> {
         let image = Writer::open_id(&self.pool(target.0, &target.1)?, &target.2)?;
-        image.mirror_snapshot(&self.uuid()).map(drop)
+        let taken = image.mirror_snapshot(&self.uuid()).map(drop);
+        if taken == Err(EUCLEAN) {
+            let (pool, nspace) = (self.pool_name(target.0)?, target.1.clone());
+            let spec = ImageSpec { pool, nspace, image: image.name.clone() };
+            self.report(&format!(
+                "image {spec} gets no mirror snapshots until its journal is replayed, since its last client did not close it. \
+                 The next client that writes does that, and so does `rbd mirror image snapshot {spec}`"
+            ));
+        }
+        taken
     }
 }
 

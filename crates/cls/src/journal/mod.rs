@@ -12,6 +12,7 @@ mod entries;
 mod header;
 mod tags;
 
+pub use clients::Client;
 pub use tags::Tag;
 
 pub const CLASS: Class = Class {
