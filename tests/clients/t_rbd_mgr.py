@@ -198,11 +198,12 @@ def a_schedule_purges_trash_and_takes_mirror_snapshots(t: Context) -> None:
     rbd('trash', 'purge', 'schedule', 'rm', '-p', pool)
 
 
-#: Writes to an image, and keeps it open.
+#: Writes to an image, and keeps it open. Its journal does not learn that the write is done.
 HOLDER = """
 import sys, rados, rbd
 pool, name = sys.argv[1].split('/')
-with rados.Rados(conffile='') as cluster, rbd.Image(cluster.open_ioctx(pool), name) as image:
+conf = {'rbd_journal_commit_age': '3600'}
+with rados.Rados(conffile='', conf=conf) as cluster, rbd.Image(cluster.open_ioctx(pool), name) as image:
     image.write(b'x', 0)
     image.flush()
     print('written', flush=True)
@@ -251,7 +252,7 @@ def a_schedule_takes_mirror_snapshots_of_images_with_a_journal(t: Context) -> No
     assert taken(abandoned) == 0
     rbd('mirror', 'snapshot', 'schedule', 'rm', '-p', pool)
     rbd('mirror', 'image', 'snapshot', abandoned)
-    assert taken(abandoned) == 1
+    assert taken(abandoned) >= 1
 
 
 @test

@@ -25,6 +25,8 @@ struct Objects {
     pool: Pool,
     prefix: String,
     numbers: std::ops::Range<u64>,
+    /// Entries go to this many objects in turn.
+    splay_width: u64,
 }
 
 impl Objects {
@@ -39,7 +41,7 @@ impl Objects {
             _ => pool.clone(),
         };
         let numbers = first.saturating_mul(splay_width)..last.saturating_add(1).saturating_mul(splay_width);
-        Ok(Self { pool: data, prefix: format!("journal_data.{}.{id}.", pool.id), numbers })
+        Ok(Self { pool: data, prefix: format!("journal_data.{}.{id}.", pool.id), numbers, splay_width })
     }
 
     fn name(&self, no: u64) -> String {
@@ -65,8 +67,11 @@ pub(crate) fn needs_replay(pool: &Pool, id: &str) -> Result<bool> {
     let objects = Objects::of(pool, id)?;
     // The client that stands for the image itself has no name.
     let image: JournalClient = pool.ask(&header_object(id), "journal", "get_client", &to_bytes("", 0))?;
-    let committed = image.committed.positions.iter().map(|at| (at.tag_tid, at.entry_tid)).max();
-    for no in objects.numbers.clone().rev() {
+    let positions = &image.committed.positions;
+    let committed = positions.iter().map(|at| (at.tag_tid, at.entry_tid)).max();
+    // An object is full before the one that follows it in the next set gets entries.
+    let follows = |later: u64, no: u64| later > no && (later - no).is_multiple_of(objects.splay_width);
+    for no in objects.numbers.clone().rev().filter(|no| !positions.iter().any(|at| follows(at.object_number, *no))) {
         let entries = match objects.pool.run(objects.pool.object(objects.name(no)).read(0, 0)) {
             Err(ENOENT) => continue,
             read => read?.data(0),
@@ -82,10 +87,15 @@ pub(crate) fn needs_replay(pool: &Pool, id: &str) -> Result<bool> {
 fn newest_entry(entries: Bytes) -> std::result::Result<Option<EntryId>, DecodeError> {
     let (mut d, mut newest) = (Decoder::new(entries), None);
     while !d.is_empty() {
-        let (preamble, _version, entry, tag) = (d.u64()?, d.u8()?, d.u64()?, d.u64()?);
-        if preamble != PREAMBLE {
-            return Err(DecodeError::Invalid { what: "preamble of a journal entry", value: preamble });
+        let first = d.u8()?;
+        // Ceph's OSDs pad what is appended.
+        if first == 0 {
+            continue;
         }
+        if [&[first][..], &d.take(7)?].concat() != PREAMBLE.to_le_bytes() {
+            return Err(DecodeError::Invalid { what: "preamble of a journal entry", value: first.into() });
+        }
+        let (_version, entry, tag) = (d.u8()?, d.u64()?, d.u64()?);
         let (_event, _crc) = (d.blob()?, d.u32()?);
         newest = newest.max(Some((tag, entry)));
     }
@@ -111,10 +121,12 @@ pub(crate) mod tests {
         call(pool, id, "client_register", &to_bytes(&(ByteStr::default(), Bytes::new()), 0));
     }
 
+    /// Appends an entry, and some padding.
     pub(crate) fn append(pool: &Pool, id: &str, (tag, entry): EntryId) {
         let mut e = Encoder::new(0);
         e.put(&(PREAMBLE, (1_u8, (entry, tag))));
         e.put(&(Bytes::from_static(b"an event"), 0_u32));
+        e.raw(&vec![0; entry as usize]);
         let oid = Objects::of(pool, id).expect("a journal").name(entry % 2);
         pool.run(pool.object(oid).call("journal", "append", &to_bytes(&(4096_u64, e.finish()), 0), true))
             .expect("appended");

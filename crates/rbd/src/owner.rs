@@ -372,11 +372,13 @@ impl Image {
     }
 
     /// Acquires the lock and returns `false`. If its owner keeps it, as `rbd-nbd map --exclusive` does, that client runs the
-    /// operation instead. So does the owner of an image with a journal, whose writes would wait long for it to be closed and
-    /// opened again.
+    /// operation instead. Snapshots of an image with a journal are always left to its owner, whose writes would wait long for
+    /// the journal to be closed and opened again.
     pub(crate) fn acquire_or_delegate(&self, operation: Operation, progress: Progress<'_>) -> Result<bool> {
         let is_ready = self.can_write(&*self.state()?)?;
-        if !is_ready && self.header()?.has(features::JOURNALING) && self.delegate(operation.clone(), progress)? {
+        let is_snapshot = matches!(operation, Operation::SnapCreate { .. } | Operation::SnapRemove { .. });
+        let is_for_owner = is_snapshot && !is_ready && self.header()?.has(features::JOURNALING);
+        if is_for_owner && self.delegate(operation.clone(), progress)? {
             return Ok(true);
         }
         match if is_ready { Ok(()) } else { self.acquire() } {

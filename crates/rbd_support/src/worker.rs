@@ -80,6 +80,8 @@ pub struct Worker {
     new_task: Signal,
     trash: Scheduled,
     mirrors: Scheduled,
+    /// Images of which it was reported that their journal prevents mirror snapshots.
+    awaiting_replay: Mutex<BTreeSet<Target>>,
     stopped: Signal,
     names: Mutex<Names>,
 }
@@ -108,6 +110,7 @@ impl Worker {
             new_task: Signal::default(),
             trash,
             mirrors,
+            awaiting_replay: Mutex::default(),
             stopped: Signal::default(),
             names: Mutex::default(),
         })
@@ -605,7 +608,9 @@ impl Worker {
     fn mirror(&self, target: &Target) -> std::result::Result<(), Errno> {
         let image = Writer::open_id(&self.pool(target.0, &target.1)?, &target.2)?;
         let taken = image.mirror_snapshot(&self.uuid()).map(drop);
-        if taken == Err(EUCLEAN) {
+        if taken.is_ok() {
+            locked(&self.awaiting_replay).remove(target);
+        } else if taken == Err(EUCLEAN) && locked(&self.awaiting_replay).insert(target.clone()) {
             let (pool, nspace) = (self.pool_name(target.0)?, target.1.clone());
             let spec = ImageSpec { pool, nspace, image: image.name.clone() };
             self.report(&format!(
