@@ -140,11 +140,9 @@ pub fn uses_journal(pool: &Pool, id: &str, header: &Header) -> Result<bool> {
     if !header.has(features::JOURNALING) {
         return Ok(false);
     }
-    match global_id(pool, id) {
+    match mirrored(pool, id) {
         Err(ENOENT) => Ok(false),
-        // EINVAL: it is being enabled or disabled, or uses the journal.
-        Ok(_) | Err(EINVAL) => Ok(true),
-        Err(errno) => Err(errno),
+        image => Ok(image?.mode != BY_SNAPSHOT),
     }
 }
 
@@ -304,11 +302,11 @@ pub(crate) mod tests {
 
     use bytes::Bytes;
     use types::UTime;
-    use types::errno::EUCLEAN;
+    use types::errno::{ENOTEMPTY, EOPNOTSUPP, EUCLEAN};
 
     use super::*;
     use crate::testing::Fake;
-    use crate::{CreateOptions, create};
+    use crate::{CloneOptions, CreateOptions, clone, create, quiet, remove};
 
     /// `MIRROR_IMAGE_MODE_JOURNAL`.
     pub(crate) const BY_JOURNAL: u8 = 0;
@@ -477,5 +475,36 @@ pub(crate) mod tests {
             assert_eq!(take(), Ok(()), "{entry:?}");
         }
         assert_eq!(mirror_snaps(&Writer::open(&pool, "disk").expect("open")).len(), SNAPSHOTS_MAX);
+    }
+
+    #[test]
+    fn a_clone_with_a_journal_can_be_flattened_if_it_is_mirrored_with_snapshots() {
+        let pool = Arc::new(Fake::default()).pool(10);
+        create(&pool, "parent", 1 << 20, &CreateOptions::default()).expect("created");
+        let parent = Writer::open(&pool, "parent").expect("open");
+        parent.write(0, &Bytes::from_static(b"of parent")).expect("written");
+        parent.snap_create("s", Quiesce::Skip).expect("a snapshot");
+        let id = clone(&parent, "s", &pool, "disk", &CloneOptions::default()).expect("a clone");
+        enable_with_peer(&pool, &Writer::open(&pool, "disk").expect("open"));
+        journal::tests::enable(&pool, &id);
+        let image = Writer::open(&pool, "disk").expect("open");
+        assert_eq!(image.flatten(&quiet), Ok(()));
+        assert!(image.header().expect("a header").parent.is_none());
+        assert_eq!(crate::tests::contents(&image)[..9], *b"of parent");
+        drop(image);
+        assert_eq!(remove(&pool, "disk", &quiet), Err(ENOTEMPTY), "it has a mirror snapshot");
+    }
+
+    #[test]
+    fn a_mirrored_image_is_not_removed_before_its_first_snapshot() {
+        for has_journal in [false, true] {
+            let pool = Arc::new(Fake::default()).pool(10);
+            let id = create(&pool, "disk", 1 << 20, &CreateOptions::default()).expect("created");
+            if has_journal {
+                journal::tests::enable(&pool, &id);
+            }
+            enable(&pool, &id, BY_SNAPSHOT);
+            assert_eq!(remove(&pool, "disk", &quiet), Err(EOPNOTSUPP), "with a journal: {has_journal}");
+        }
     }
 }

@@ -72,7 +72,7 @@ impl Keep {
 ///
 /// # Errors
 /// ENOTEMPTY if the image has snapshots or clones, EBUSY if a client uses it, EMLINK if it belongs to a group, EOPNOTSUPP
-/// if it is mirrored with a journal.
+/// if it is mirrored. Mirror snapshots count as snapshots.
 pub fn remove(pool: &Pool, name: &str, progress: Progress<'_>) -> Result<()> {
     remove_or_keep(pool, name, Keep::default(), progress)
 }
@@ -195,6 +195,10 @@ fn check(image: &Image) -> Result<()> {
         }
         if !header.snaps.values().all(Snap::is_in_trash) {
             return Err(ENOTEMPTY);
+        }
+        if mirror::has_snapshot_mode(&image.meta, &image.id)? {
+            // Mirroring is just being enabled or disabled. The pool would go on listing the image as mirrored.
+            return Err(EOPNOTSUPP);
         }
         if image.is_used_by_others()? { Err(EBUSY) } else { Ok(()) }
     };

@@ -281,9 +281,14 @@ impl Worker {
             .header()
             .map_err(|errno| Failure::rbd(errno, "error reading the image header"))?;
         let message = check(&header, &spec)?;
-        let uses_journal = refs.id.as_ref().map_or(Ok(false), |id| rbd::mirror::uses_journal(&pool, id, &header));
-        if uses_journal.map_err(|errno| Failure::rbd(errno, "error reading the image's mirroring"))? {
-            return Err(only_rbd(&spec, action, "it is mirrored with a journal"));
+        if let Some(id) = &refs.id {
+            let unreadable = |errno: Errno| Failure::rbd(errno, "error reading the image's mirroring");
+            if rbd::mirror::uses_journal(&pool, id, &header).map_err(unreadable)? {
+                return Err(only_rbd(&spec, action, "it is mirrored with a journal"));
+            }
+            if matches!(action, Action::Remove) && rbd::mirror::has_snapshot_mode(&pool, id).map_err(unreadable)? {
+                return Err(only_rbd(&spec, action, "it is mirrored"));
+            }
         }
         self.store(&pool, message, refs)
     }
