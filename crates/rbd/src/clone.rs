@@ -23,6 +23,8 @@ pub struct CloneOptions {
     pub data_pool: Option<types::PoolId>,
     /// Create a clone that clients older than release 13 can use. The snapshot must be protected.
     pub old_format: bool,
+    /// See [`CreateOptions::skip_pool_validation`].
+    pub skip_pool_validation: bool,
 }
 
 /// Features that result from other options, and are not copied from the parent.
@@ -56,8 +58,14 @@ pub fn clone(parent: &Image, snap: &str, pool: &Pool, name: &str, options: &Clon
         _ => (header.layout.stripe_unit, header.layout.stripe_count),
     });
     let order = options.order.unwrap_or(header.layout.order);
-    let options_of_child =
-        CreateOptions { order, features: chosen, stripe_unit, stripe_count, data_pool: options.data_pool };
+    let options_of_child = CreateOptions {
+        order,
+        features: chosen,
+        stripe_unit,
+        stripe_count,
+        data_pool: options.data_pool,
+        skip_pool_validation: options.skip_pool_validation,
+    };
     let id = create(pool, name, snap.size, &options_of_child)?;
     let spec = ParentSpec {
         pool_id: parent.pool().id,

@@ -20,6 +20,8 @@ pub struct CreateOptions {
     pub stripe_unit: u64,
     pub stripe_count: u64,
     pub data_pool: Option<PoolId>,
+    /// Do not make sure that images in the pool can have snapshots (`rbd_validate_pool = false`).
+    pub skip_pool_validation: bool,
 }
 
 /// `rbd_default_features`.
@@ -28,7 +30,14 @@ const DEFAULT_FEATURES: u64 =
 
 impl Default for CreateOptions {
     fn default() -> Self {
-        Self { order: 22, features: DEFAULT_FEATURES, stripe_unit: 0, stripe_count: 0, data_pool: None }
+        Self {
+            order: 22,
+            features: DEFAULT_FEATURES,
+            stripe_unit: 0,
+            stripe_count: 0,
+            data_pool: None,
+            skip_pool_validation: false,
+        }
     }
 }
 
@@ -79,7 +88,7 @@ fn new_id(pool: &Pool) -> String {
 ///
 /// # Errors
 /// EEXIST if the name is taken; EINVAL, EDOM or ENOSYS if the options are invalid or not supported; EINVAL
-/// if the pool for its data has snapshots of its own.
+/// if the pool for its data has snapshots of its own, unless the options skip that check.
 pub fn create(pool: &Pool, name: &str, size: u64, options: &CreateOptions) -> Result<String> {
     let (features, layout, data_pool) = checked(pool, size, options)?;
     // An image of the old format has no entry in the directory.
@@ -88,7 +97,9 @@ pub fn create(pool: &Pool, name: &str, size: u64, options: &CreateOptions) -> Re
         Err(ENOENT) | Ok(_) => {}
         Err(errno) => return Err(errno),
     }
-    pool.other(data_pool.unwrap_or(pool.id), pool.nspace.clone()).reserve_for_image_snaps()?;
+    if !options.skip_pool_validation {
+        pool.other(data_pool.unwrap_or(pool.id), pool.nspace.clone()).reserve_for_image_snaps()?;
+    }
     loop {
         let id = new_id(pool);
         match directory::add(pool, name, &id) {

@@ -90,6 +90,17 @@ fn an_image_can_be_created_written_and_removed() {
 }
 
 #[test]
+fn a_pool_is_not_reserved_for_images_if_its_validation_is_skipped() {
+    for skip_pool_validation in [false, true] {
+        let pool = Arc::new(Fake::default()).pool(10);
+        let before = pool.new_snap().expect("an ID");
+        create(&pool, "disk", OBJECT, &CreateOptions { skip_pool_validation, ..small() }).expect("created");
+        // Reserving a pool uses up the ID of a snapshot.
+        assert_eq!(pool.new_snap() == Ok(before + 1), skip_pool_validation);
+    }
+}
+
+#[test]
 fn a_key_for_one_namespace_need_not_read_the_options_of_the_pool() {
     let fake = Arc::new(Fake::default());
     fake.allow_only("team");

@@ -25,6 +25,12 @@ impl<'a> Defaults<'a> {
     fn get(&self, name: &str) -> Option<&str> {
         self.of_pool.get(name).or_else(|| self.ctx.config(name)).filter(|value| !value.is_empty())
     }
+
+    fn skips_pool_validation(&self) -> bool {
+        const OPTION: &str = "rbd_validate_pool";
+        let value = self.get(OPTION).and_then(|value| types::options::find(OPTION)?.check(value).ok());
+        value.is_some_and(|value| value == "false")
+    }
 }
 
 /// The options of a new image.
@@ -45,6 +51,7 @@ pub(super) fn create_options(ctx: &Ctx, pool: &Pool) -> Result<CreateOptions> {
         stripe_unit: o.bytes("stripe-unit")?.or(configured("rbd_default_stripe_unit")).unwrap_or(0),
         stripe_count: o.number("stripe-count")?.or(configured("rbd_default_stripe_count")).unwrap_or(0),
         data_pool: data_pool(&defaults, pool)?,
+        skip_pool_validation: defaults.skips_pool_validation(),
     })
 }
 
@@ -65,6 +72,9 @@ fn data_pool(defaults: &Defaults<'_>, pool: &Pool) -> Result<Option<types::PoolI
         found.map(|pool| pool.id).map_err(|errno| failed(format!("error opening data pool '{name}'"), errno))
     };
     let id = name.map(open).transpose()?;
+    if defaults.skips_pool_validation() {
+        return Ok(id);
+    }
     let (map, for_data) = (pool.map().map_err(|errno| failed("error reading the map", errno))?, id.unwrap_or(pool.id));
     if map.pools.get(&for_data).is_some_and(|pool| pool.is_pool_snaps_mode()) {
         let name = map.pool_name(for_data).unwrap_or_default();
@@ -130,6 +140,7 @@ pub(super) fn clone(ctx: &mut Ctx) -> Result<()> {
         striping,
         data_pool: data_pool(&defaults, &pool)?,
         old_format: is_old_format(&defaults, &pool).map_err(error)?,
+        skip_pool_validation: defaults.skips_pool_validation(),
     };
     ::rbd::clone(&parent, &snap, &pool, &to.image, &options).map(drop).map_err(error)
 }

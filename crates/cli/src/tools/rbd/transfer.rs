@@ -133,6 +133,7 @@ fn merge_options(o: &Options, exported: CreateOptions, given: &CreateOptions) ->
         stripe_unit: striping.stripe_unit,
         stripe_count: striping.stripe_count,
         data_pool: given.data_pool,
+        skip_pool_validation: given.skip_pool_validation,
     }
 }
 
