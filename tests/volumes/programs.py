@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Tests further programs that use images: libvirt, rbd-fuse, nbdcopy, `rbd watch`, and rbd-nbd with encryption.
+"""Tests further programs that use images: libvirt, rbd-fuse, nbdcopy, `rbd watch`, one in C, and rbd-nbd with encryption.
 
     programs.py [--spirula PROGRAM | --conf CEPH.CONF]
 """
@@ -19,7 +19,11 @@ from kernel import Access
 from trial import MIB, POOL, Trial, main
 
 INSTALLED = {
+    'gcc': '/usr/bin/cc',
+    'libc6-dev': '/usr/include/stdio.h',
     'libnbd-bin': '/usr/bin/nbdcopy',
+    'librados-dev': '/usr/include/rados/librados.h',
+    'librbd-dev': '/usr/include/rbd/librbd.h',
     'libvirt-clients': '/usr/bin/virsh',
     'libvirt-daemon': '/usr/sbin/libvirtd',
     'libvirt-daemon-driver-storage-rbd': '/usr/share/doc/libvirt-daemon-driver-storage-rbd',
@@ -130,6 +134,13 @@ def watch(t: Trial) -> None:
         t.clients.wait('a notification', lambda: 'received notification' in output.read_text())
 
 
+def c_program(t: Trial) -> None:
+    program = t.folder / 'librbd'
+    t.clients.run('cc', '-Wall', '-o', program, Path(__file__).with_name('librbd.c'), '-lrbd', '-lrados')
+    for cache in ('true', 'false'):
+        t.clients.run(program, t.clients.conf, POOL, cache)
+
+
 def rbd_nbd(t: Trial, access: Access) -> None:
     """In a virtual machine, whose kernel has the module `nbd`."""
     (t.folder / 'passphrase').write_text('secret')
@@ -161,6 +172,8 @@ def test(t: Trial) -> None:
     t.say('nbdcopy to and from `spirula rbd serve`')
     watch(t)
     t.say('`rbd watch`')
+    c_program(t)
+    t.say('a C program that uses librbd, with and without its cache')
     rbd_nbd(t, access)
     t.say('rbd-nbd, also with encryption')
 
