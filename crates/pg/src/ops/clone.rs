@@ -2,6 +2,7 @@
 //!
 //! A head and its clones, oldest first, form a family. A clone holds the object's state at the snapshots in its
 //! `clone_snaps`; `clone_overlap` has the ranges that it shares with the next newer member, to account for space.
+//! Recovery copies these ranges from one member to another, so whatever changes a member's data must remove them there.
 //!
 //! Ceph: `PrimaryLogPG::find_object_context`, `make_writeable`, `_rollback_to`.
 

@@ -3,7 +3,7 @@
 
 use denc::to_bytes;
 use os::{ReadError, Transaction, TxOp};
-use types::{HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, SnapSet, UTime, features};
+use types::{HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, SnapId, SnapSet, UTime, features};
 
 use super::exec::{OI_NAME, SS_NAME};
 use super::{OpEnv, WriteSet};
@@ -110,5 +110,28 @@ pub fn record_snapset(env: &mut OpEnv, head: &HObject, snapset: SnapSet) -> Resu
     for context in &mut ws.contexts {
         context.ssc = snapset.clone();
     }
+    Ok(Some(ws))
+}
+
+/// Clears the overlaps of the newest clone up to `since` and of all later ones. `None` if they are empty already. The
+/// caller holds the lock.
+///
+/// # Errors
+/// If the head's info cannot be read.
+pub fn clear_overlaps(env: &mut OpEnv, head: &HObject, since: SnapId) -> Result<Option<Box<WriteSet>>, ReadError> {
+    let (store, coll) = (env.store, env.coll());
+    let mut set = env.contexts.load(store, coll, head)?.ssc.clone();
+    let first = set.clones.partition_point(|clone| *clone <= since).saturating_sub(1);
+    let mut unshared = 0_u64;
+    for clone in &set.clones[first..] {
+        if let Some(overlap) = set.clone_overlap.get_mut(clone) {
+            unshared += std::mem::take(overlap).size();
+        }
+    }
+    if unshared == 0 {
+        return Ok(None);
+    }
+    let Some(mut ws) = record_snapset(env, head, set)? else { return Ok(None) };
+    ws.stats.num_bytes = unshared.cast_signed();
     Ok(Some(ws))
 }

@@ -81,6 +81,9 @@ impl Primary {
         if !self.scrub.repairs.take_due(env.now.mono) || !self.serves(pg) {
             return;
         }
+        for (head, since) in self.scrub.repairs.take_stale_overlaps() {
+            self.clear_overlaps(pg, env, head, since);
+        }
         let mut busy = Vec::new();
         while let Some(repair) = self.scrub.repairs.next() {
             match self.is_in_use(pg, &repair.copies.soid) {
@@ -123,6 +126,7 @@ impl Primary {
         if let Some(repair) = self.scrub.repairs.take(soid) {
             if let Some(chosen) = &repair.chosen {
                 self.record_chosen(pg, env, soid, chosen);
+                self.unshare_chosen(pg, env, soid);
             }
             self.repaired(pg, env, &repair, true);
             self.scrub.repairs.start_at(env.now.mono);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sorted::SortedMap;
 use types::dump::Dump;
-use types::{EVersion, HObject, OsdId, PgId, ScrubShard};
+use types::{EVersion, HObject, OsdId, PgId, ScrubShard, SnapId};
 
 use super::compare::Finding;
 use super::verdict::Verdict;
@@ -140,11 +140,17 @@ pub(crate) struct Repairs {
     unreadable: BTreeMap<HObject, (Duration, u32)>,
     /// The clones that have been replaced since the last summary, and on which OSDs.
     replaced_clones: BTreeMap<HObject, Vec<OsdId>>,
+    /// Heads whose overlaps have yet to be cleared, and from which snapshot on.
+    stale_overlaps: BTreeMap<HObject, SnapId>,
 }
 
 impl Repairs {
     pub fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.in_progress.is_empty()
+        self.queue.is_empty() && self.in_progress.is_empty() && self.stale_overlaps.is_empty()
+    }
+
+    pub fn is_queued(&self, soid: &HObject) -> bool {
+        self.queue.iter().any(|repair| repair.copies.soid == *soid)
     }
 
     pub fn is_unrecoverable(&self, soid: &HObject) -> bool {
@@ -204,6 +210,17 @@ impl Repairs {
             self.next_start = Some(now + RETRY);
             self.queue.extend(busy);
         }
+    }
+
+    /// Overlaps that cannot be cleared now are tried again later.
+    pub fn postpone_overlaps(&mut self, head: HObject, since: SnapId, now: Duration) {
+        let first = self.stale_overlaps.entry(head).or_insert(since);
+        *first = since.min(*first);
+        self.next_start.get_or_insert(now + RETRY);
+    }
+
+    pub fn take_stale_overlaps(&mut self) -> BTreeMap<HObject, SnapId> {
+        std::mem::take(&mut self.stale_overlaps)
     }
 
     pub fn started(&mut self, repair: Repair) {

@@ -7,7 +7,7 @@
 use node::Level;
 use os::ReadError;
 use sorted::SortedSet;
-use types::{HObject, ObjectInfo, OsdReqId, ScrubObject, UTime, object_flag};
+use types::{HObject, ObjectInfo, OsdReqId, ScrubObject, SnapId, UTime, object_flag};
 
 use super::repairs::ChosenCopy;
 use super::snapsets::CorrectedSnapset;
@@ -123,5 +123,38 @@ impl Primary {
         }
         // If this fails, the next scrub reports the object again.
         let _ = self.write_internally(pg, env, &soid.head(), |op_env| ops::record_chosen(op_env, soid, chosen));
+    }
+
+    /// A chosen copy may differ from its neighbours in ranges that the snapset calls shared, and recovery would build one
+    /// from the other. Later overlaps are cleared too: a rollback may pass the data on before the snapset can be written.
+    pub(super) fn unshare_chosen(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
+        let since = match soid.is_snap() {
+            true => Some(soid.snap.saturating_sub(1)),
+            false => pg.family(env, soid).clones.last().copied(),
+        };
+        if let Some(since) = since {
+            self.clear_overlaps(pg, env, soid.head(), since);
+        }
+    }
+
+    /// Clears a family's overlaps from a snapshot on, as soon as its head can be written. No scrub would find them wrong.
+    pub(super) fn clear_overlaps(&mut self, pg: &mut PgCopy, env: &mut Env, head: HObject, since: SnapId) {
+        // A write would invalidate a choice among the copies of the head.
+        let must_wait = self.scrub.repairs.is_queued(&head)
+            || self.missing_loc.needs(&head).is_some()
+            || self.recovery.is_recovering(&head);
+        let mut got_lock = false;
+        if !must_wait {
+            let written = self.write_internally(pg, env, &head, |op_env| {
+                got_lock = true;
+                ops::clear_overlaps(op_env, &head, since)
+            });
+            if let Err(e) = written {
+                env.cluster_log(Level::Error, format!("{} cannot clear the overlaps of {head}: {e}", pg.id.pgid));
+            }
+        }
+        if !got_lock {
+            self.scrub.repairs.postpone_overlaps(head, since, env.now.mono);
+        }
     }
 }

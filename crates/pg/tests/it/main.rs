@@ -422,6 +422,15 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             let data = bytes::Bytes::from((*text).to_owned());
             c.tamper(num(osd), name, |coll, oid| os::TxOp::Write { coll, oid, off: 0, data: data.clone(), fadvise: 0 });
         }
+        // The same for the head alone, or for one clone.
+        ["corrupt", osd, name, text, "in", member] => {
+            let snap = if *member == "head" { types::SNAP_HEAD } else { num(member) as u64 };
+            let data = bytes::Bytes::from((*text).to_owned());
+            c.tamper(num(osd), name, |coll, oid| match oid.hobj.snap == snap {
+                true => os::TxOp::Write { coll, oid, off: 0, data: data.clone(), fadvise: 0 },
+                false => os::TxOp::Touch { coll, oid },
+            });
+        }
         ["set_attr", osd, name, attr, text] => {
             let attrs = [((*attr).into(), bytes::Bytes::from((*text).to_owned()))].into();
             let attrs: sorted::SortedMap<denc::ByteStr, bytes::Bytes> = attrs;
