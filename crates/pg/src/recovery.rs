@@ -243,9 +243,17 @@ impl Primary {
         for soid in self.next_objects(pg, slots) {
             // It may have been started together with another.
             let begun = self.recovery.is_recovering(&soid) || self.recovery.is_family_busy(&soid);
-            if !begun && self.recover_object(pg, env, &soid) {
-                self.recovery.take_slot(&soid);
-                started += 1;
+            if begun {
+                continue;
+            }
+            let clone = self.clone_to_push_first(pg, env, &soid);
+            for next in clone.into_iter().chain([soid]) {
+                // A clone that could not be read may have started its head already.
+                if !self.recovery.is_recovering(&next) && self.recover_object(pg, env, &next) {
+                    self.recovery.take_slot(&next);
+                    started += 1;
+                    break;
+                }
             }
         }
         if started < slots && self.is_backfilling() {
@@ -438,10 +446,15 @@ impl Primary {
         if !self.recovery.landed(soid) {
             return;
         }
-        match self.start_pushes(pg, env, soid) {
-            Pushes::Started => (),
-            Pushes::NotNeeded => self.object_recovered(pg, env, soid),
-            Pushes::Unreadable => self.source_failed(pg, env, soid),
+        if !self.backfill.is_in_flight(soid) && self.clone_to_push_first(pg, env, soid).is_some() {
+            // Recovery returns to the head after the clone; a write that waits for it speeds up both.
+            self.give_up(pg, env, soid);
+        } else {
+            match self.start_pushes(pg, env, soid) {
+                Pushes::Started => (),
+                Pushes::NotNeeded => self.object_recovered(pg, env, soid),
+                Pushes::Unreadable => self.source_failed(pg, env, soid),
+            }
         }
         pg.requeue_for_object(soid);
         pg.lift_object_backoffs(env, soid);

@@ -151,17 +151,22 @@ impl Primary {
         }
     }
 
-    /// The clone that a replica should get before a head that clients wait for. Otherwise it would store their shared data
-    /// twice.
+    /// The clone that a replica should get before a head, even if we have to pull it first. Otherwise the replica would
+    /// store their shared data twice.
     pub(crate) fn clone_to_push_first(&self, pg: &PgCopy, env: &Env, head: &HObject) -> Option<HObject> {
         if !head.is_head() || pg.missing.contains(head) || self.scrub.repairs.is_repairing(head) {
+            return None;
+        }
+        let lacking_head = self.replicas_lacking(pg, head);
+        if lacking_head.is_empty() {
             return None;
         }
         let family = pg.family(env, head);
         let clone = head.with_snap(*family.clones.last()?);
         let is_needed = self.missing_loc.needs(&clone).is_some_and(|item| !item.is_delete);
-        let can_push = is_needed && !pg.missing.contains(&clone) && !self.scrub.repairs.is_repairing(&clone);
-        (can_push && shared_with_head(&family, clone.snap).size() >= SHARED_MIN).then_some(clone)
+        let can_push = is_needed && !self.missing_loc.is_unfound(&clone) && !self.scrub.repairs.is_repairing(&clone);
+        let one_lacks_both = self.replicas_lacking(pg, &clone).iter().any(|osd| lacking_head.contains(osd));
+        (can_push && one_lacks_both && shared_with_head(&family, clone.snap).size() >= SHARED_MIN).then_some(clone)
     }
 
     /// Whether the backfill of an object should wait for a clone that is being sent and shares much of its data.
