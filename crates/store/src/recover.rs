@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 
 use os::Coll;
 
-use crate::alloc::{Allocator, Phys};
+use crate::alloc::{Allocator, Phys, Run};
 use crate::chunk_map::CountedOwners;
 use crate::device::{Access, Devices};
 use crate::key;
@@ -40,6 +41,25 @@ pub fn open_existing(dir: &Path, access: Access) -> Result<Devices, OpenError> {
 
 /// Replays the log into the checkpoint.
 pub fn recover(devices: &Devices, base: &dyn KvBase, superblock: &Superblock) -> Result<Wal, OpenError> {
+    replay(devices, base, superblock, |taken| raw::share_during_replay(devices, base, superblock.size, taken))
+}
+
+/// As [`recover`], without relying on the stored map of used blocks: if that is wrong, new metadata could overwrite objects.
+pub fn recover_for_repair(
+    devices: &Devices,
+    base: &Arc<dyn KvBase>,
+    superblock: &Superblock,
+) -> Result<Wal, OpenError> {
+    replay(devices, &**base, superblock, |taken| raw::share_during_repair(devices, base, superblock.size, taken))
+}
+
+/// `share` finds free blocks for the checkpoint, given those that the log has taken.
+fn replay(
+    devices: &Devices,
+    base: &dyn KvBase,
+    superblock: &Superblock,
+    share: impl FnOnce(&[Run]) -> Result<(), OpenError>,
+) -> Result<Wal, OpenError> {
     let mark = base.mark()?;
     // Everything before the mark was synced, so a log that does not reach it was truncated later.
     if mark.wal_pos % superblock.wal_ring > devices.wal.len() {
@@ -47,7 +67,7 @@ pub fn recover(devices: &Devices, base: &dyn KvBase, superblock: &Superblock) ->
     }
     let mut wal = Wal::new(devices.wal.clone(), superblock.wal_ring, superblock.tag(), mark);
     let mut replayed = Overlay::default();
-    let mut spilled_to = Vec::new();
+    let mut spilled_to: Vec<Run> = Vec::new();
     let mut written = Ok(());
     wal.replay(|txn, record| {
         // The batch at the mark may begin with transactions that the checkpoint contains. Their blocks may have been
@@ -82,7 +102,8 @@ pub fn recover(devices: &Devices, base: &dyn KvBase, superblock: &Superblock) ->
         devices.block.sync()?;
         // The process that extended the log may have ended before it synced it, but the new mark must lie within it.
         devices.wal.sync()?;
-        raw::share_during_replay(devices, base, superblock.size, replayed.taken.iter().chain(&spilled_to))?;
+        let taken: Vec<Run> = replayed.taken.iter().chain(&spilled_to).copied().collect();
+        share(&taken)?;
         let mark = wal.mark_after(replayed.last_txn, replayed.next_id);
         base.apply(&replayed, mark)?;
         base.refresh()?;

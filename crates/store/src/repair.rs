@@ -16,7 +16,7 @@ use crate::overlay::{Layers, Overlay};
 use crate::owners::{Owners, group_key, parse_group_key, place};
 use crate::raw;
 use crate::read::decode_row;
-use crate::recover::{Claimed, claim_blocks, open_existing, recover};
+use crate::recover::{Claimed, claim_blocks, open_existing, recover_for_repair};
 use crate::state::Options;
 use crate::store::OpenError;
 use crate::superblock::{self, Superblock};
@@ -87,9 +87,9 @@ fn apply(devices: &Devices, superblock: &Superblock, findings: &[Finding]) -> Re
         // Rebuilds what it finds damaged.
         base.check()?;
     }
-    recover(devices, &*base, superblock)?;
     let base: Arc<dyn KvBase> = base.into();
-    raw::share_during_repair(devices, &base, superblock.size)?;
+    recover_for_repair(devices, &base, superblock)?;
+    raw::share_during_repair(devices, &base, superblock.size, &[])?;
     let mut changes = Overlay::default();
     for finding in findings {
         if let Remedy::DropStray(table, id) = finding.1 {
@@ -190,6 +190,7 @@ mod tests {
     use types::{GHObject, HObject, Uuid};
 
     use super::*;
+    use crate::bitmap::Bitmap;
     use crate::device::BlockDevice;
     use crate::key;
     use crate::sim::SimDisk;
@@ -283,5 +284,51 @@ mod tests {
         let disk = disk_with_owners(one_more);
         disk.block.write_at(BLOCK, &[0; 5 * BLOCK as usize]).unwrap();
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 2), (0, 2)]);
+    }
+
+    /// Stores a map in which the objects' blocks are free, and next in line for metadata.
+    fn store_wrong_map(disk: &SimDisk) {
+        let (devices, superblock) = disk.raw_devices().unwrap();
+        let base = kv::open(devices.kv.clone(), 1 << 20).unwrap();
+        raw::share_during_replay(&devices, &*base, superblock.size, []).unwrap();
+        let (used, space) = base.usage().unwrap().unwrap();
+        // Metadata grows from the end of the device, and needs a little space for this map.
+        let end = (superblock.size - devices.kv.allocated()) / BLOCK - 64;
+        let mut wrong = Bitmap::default();
+        wrong.change(used.last().unwrap() + 1..end, true);
+        for blocks in devices.layout.reserved() {
+            wrong.change(blocks, false);
+        }
+        base.set_usage(&wrong, &space).unwrap();
+    }
+
+    #[test]
+    fn a_wrong_map_of_used_blocks_does_not_let_the_replay_overwrite_objects() {
+        let (disk, coll) = (SimDisk::raw(100 << 20, 8 << 20, &[]), Coll::Meta);
+        let open = || {
+            let (devices, superblock) = disk.raw_devices().unwrap();
+            Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap()
+        };
+        let data = Bytes::from(vec![7; 2 << 20]);
+        let write = TxOp::Write { coll, oid: object("a"), off: 0, data: data.clone(), fadvise: 0 };
+        let store = open();
+        store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }, write] }).unwrap();
+        store.close().unwrap();
+        // Too few for a checkpoint, so they stay in the log.
+        let store = open();
+        for n in 1..10 {
+            let keys = (0..100).map(|k| (format!("{n}.{k}").into(), Bytes::from(vec![1; 400]))).collect();
+            store.submit(n, &Transaction { ops: vec![TxOp::OmapSet { coll, oid: object("a"), keys }] }).unwrap();
+        }
+        store.commit_step().unwrap();
+        drop(store);
+        store_wrong_map(&disk);
+
+        for findings in [1, 0] {
+            let (devices, superblock) = disk.raw_devices().unwrap();
+            let done = repair_files(&devices, &superblock, "sim", false).unwrap();
+            assert!(done.repaired.len() == findings && done.unrepaired.is_empty(), "{done:?}");
+        }
+        assert!(open().read(coll, &object("a"), 0, 2 << 20).unwrap().unwrap() == data);
     }
 }

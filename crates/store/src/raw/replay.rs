@@ -30,11 +30,20 @@ pub fn share_during_replay<'a>(
     Ok(())
 }
 
-/// Lets a repair use the blocks that no object has, whatever else the metadata says. The log must have been replayed.
-pub fn share_during_repair(devices: &Devices, base: &Arc<dyn KvBase>, size: u64) -> Result<(), OpenError> {
+/// Lets a repair use the blocks that no object has at the last checkpoint, whatever else the metadata says, and that the
+/// log has not `taken` since.
+pub fn share_during_repair(
+    devices: &Devices,
+    base: &Arc<dyn KvBase>,
+    size: u64,
+    taken: &[Run],
+) -> Result<(), OpenError> {
     let Layout::Raw(segments) = &devices.layout else { return Ok(()) };
     let mut free = Allocator::new(size / BLOCK);
     claim(&mut free, devices.layout.reserved())?;
+    for (first, n) in taken {
+        (*first..first + n).for_each(|block| _ = free.claim(block));
+    }
     let layers = Layers::over(base.clone());
     let mut claim = |chunk: &Chunk| chunk.places().for_each(|phys| _ = free.claim(phys));
     layers.scan_all::<KvError>(Table::Object, &mut |_, row| {
