@@ -10,7 +10,7 @@ use os::Coll;
 use sorted::SortedMap;
 
 use crate::alloc::{Allocator, Phys};
-use crate::chunk_map::CountedOwners;
+use crate::chunk_map::{CountedOwners, PerChunk};
 use crate::device::{Access, Devices};
 use crate::extent::Extent;
 use crate::key;
@@ -38,6 +38,8 @@ pub enum Remedy {
     RebuildTree,
     /// The rows of this object or omap number have no owner.
     DropStray(Table, u64),
+    /// Objects have other chunk rows of this number, but none has the row of this chunk.
+    DropChunk(u64, u32),
     /// The blocks in use and their owners can be counted again.
     CountOwners,
     /// The file `block` is shorter than it should be.
@@ -115,7 +117,10 @@ fn is_alike(a: &str, b: &str) -> bool {
 /// The numbers of all objects' rows.
 #[derive(Default)]
 struct Numbers {
+    /// The objects' own numbers.
     chunks: BTreeSet<u64>,
+    /// For each shared number, 1 for the chunks that any object has.
+    borrowed: BTreeMap<u64, PerChunk>,
     omaps: BTreeSet<u64>,
     chunk_owners: CountedOwners,
 }
@@ -188,7 +193,10 @@ impl Check<'_> {
             let Some(owner) = self.owner(&colls, key) else { return Ok(()) };
             let onode: Onode = decode_row(Table::Object, row.clone())?;
             if onode.chunked {
-                known.chunks.extend(onode.chunk_rows().map(|(_, id)| id));
+                known.chunks.insert(onode.id);
+                for (chunks, id) in onode.borrowed.runs() {
+                    known.borrowed.entry(id).or_default().change(chunks, |_| 1);
+                }
                 known.chunk_owners.add(&onode);
             }
             if onode.omap_id != 0 && !known.omaps.insert(onode.omap_id) {
@@ -256,9 +264,14 @@ impl Check<'_> {
         let mut damaged: BTreeMap<(u64, u32), Vec<Bad>> = BTreeMap::new();
         layers.scan_all::<KvError>(Table::Chunk, &mut |key, row| {
             let (id, number) = parse_chunk_key(key).unwrap_or_default();
-            if !known.chunks.contains(&id) && stray.insert(id) {
+            let (is_own, borrowed) = (known.chunks.contains(&id), known.borrowed.get(&id));
+            if !is_own && borrowed.is_none() && stray.insert(id) {
                 let line = format!("blocks of object number {id}, which does not exist");
                 self.report(line, Remedy::DropStray(Table::Chunk, id));
+            }
+            if !is_own && borrowed.is_some_and(|chunks| chunks.get(number) == 0) {
+                let line = format!("chunk {number} of number {id} belongs to no object");
+                self.report(line, Remedy::DropChunk(id, number));
             }
             let chunk = decode_row(Table::Chunk, row.clone())?;
             let bad = self.blocks(&chunk, u64::from(number) * CHUNK_BLOCKS, &format!("object number {id}"));

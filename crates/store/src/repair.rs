@@ -11,7 +11,7 @@ use crate::chunk_map::{CountedOwners, owners_key};
 use crate::device::{Access, Devices};
 use crate::fsck::{Finding, Remedy, fsck_files};
 use crate::kv::{self, KvBase, KvError, Table};
-use crate::onode::{BLOCK, Chunk, Onode};
+use crate::onode::{BLOCK, Chunk, Onode, chunk_key};
 use crate::overlay::{Layers, Overlay};
 use crate::owners::{Owners, group_key, parse_group_key, place};
 use crate::raw;
@@ -58,7 +58,14 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
 fn repair_files(devices: &Devices, superblock: &Superblock, disk: &str, dry_run: bool) -> Result<Repaired, OpenError> {
     let findings = fsck_files(devices, superblock);
     let (can, cannot): (Vec<Finding>, Vec<Finding>) = findings.into_iter().partition(|f| {
-        matches!(f.1, Remedy::RebuildTree | Remedy::DropStray(..) | Remedy::CountOwners | Remedy::ExtendBlock)
+        matches!(
+            f.1,
+            Remedy::RebuildTree
+                | Remedy::DropStray(..)
+                | Remedy::DropChunk(..)
+                | Remedy::CountOwners
+                | Remedy::ExtendBlock
+        )
     });
     // A store that does not open stays as it is: nothing may overwrite what can perhaps still be read.
     let opens = !cannot.iter().any(|f| f.1 == Remedy::None);
@@ -92,8 +99,10 @@ fn apply(devices: &Devices, superblock: &Superblock, findings: &[Finding]) -> Re
     raw::share_during_repair(devices, &base, superblock.size, &[])?;
     let mut changes = Overlay::default();
     for finding in findings {
-        if let Remedy::DropStray(table, id) = finding.1 {
-            changes.drop_numbered(table, id);
+        match finding.1 {
+            Remedy::DropStray(table, id) => changes.drop_numbered(table, id),
+            Remedy::DropChunk(id, number) => changes.set(Table::Chunk, &chunk_key(id, number.into()), None),
+            _ => {}
         }
     }
     if !changes.is_empty() {
@@ -193,6 +202,7 @@ mod tests {
     use crate::bitmap::Bitmap;
     use crate::device::BlockDevice;
     use crate::key;
+    use crate::onode::{INLINE_SIZE, parse_chunk_key};
     use crate::sim::SimDisk;
     use crate::store::Store;
 
@@ -284,6 +294,42 @@ mod tests {
         let disk = disk_with_owners(one_more);
         disk.block.write_at(BLOCK, &[0; 5 * BLOCK as usize]).unwrap();
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 2), (0, 2)]);
+    }
+
+    fn chunk_rows(disk: &SimDisk) -> Vec<kv::Row> {
+        let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
+        let rows = base.range(Table::Chunk, &[], &[0xff; 16]).unwrap();
+        rows.map(Result::unwrap).collect()
+    }
+
+    #[test]
+    fn a_stray_chunk_under_a_shared_number_is_removed_and_the_others_stay() {
+        let (disk, coll) = (SimDisk::new(), Coll::Meta);
+        let data = Bytes::from(vec![7; 2 * INLINE_SIZE as usize]);
+        let ops = vec![
+            TxOp::MkColl { coll, bits: 0 },
+            TxOp::Write { coll, oid: object("a"), off: 0, data: data.clone(), fadvise: 0 },
+            TxOp::Clone { coll, oid: object("a"), dest: object("b") },
+        ];
+        let store = open(&disk).unwrap();
+        store.submit(0, &Transaction { ops }).unwrap();
+        store.close().unwrap();
+        BlockDevice::set_len(&*disk.block, superblock().size).unwrap();
+        let rows = chunk_rows(&disk);
+        assert_eq!(rows.len(), 2, "both objects have the same rows");
+
+        let (id, _) = parse_chunk_key(&rows[0].0).unwrap();
+        let mut stray = Overlay::default();
+        stray.set(Table::Chunk, &chunk_key(id, 5), Some(&rows[0].1[..]));
+        let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
+        base.apply(&stray, base.mark().unwrap()).unwrap();
+        drop(base);
+
+        let found = fsck_files(&disk.devices(), &superblock());
+        assert!(found.iter().any(|f| f.1 == Remedy::DropChunk(id, 5)), "{found:?}");
+        assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(found.len(), 0), (0, 0)]);
+        assert_eq!(chunk_rows(&disk), rows);
+        assert!(open(&disk).unwrap().read(coll, &object("b"), 0, 2 * INLINE_SIZE).unwrap().unwrap() == data);
     }
 
     /// Stores a map in which the objects' blocks are free, and next in line for metadata.
