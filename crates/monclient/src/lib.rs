@@ -5,7 +5,7 @@
 //! and performs outputs.
 //!
 //! Invariants:
-//! - A command is sent in each new session until it is answered, and its answer is reported once.
+//! - A command is sent in each new session until it is answered or cancelled, and its answer is reported once.
 //! - Each new session begins with all subscriptions, from the version after the last one that [`MonClient::sub_got`]
 //!   reported.
 //! - A session with an unresponsive monitor ends, even if there is no other one: after a power failure of its host, nothing
@@ -344,6 +344,12 @@ impl MonClient {
         }
         self.commands.insert(tid, command);
         tid
+    }
+
+    /// Drops a command: it is not sent in later sessions, and its answer is ignored. If it was sent already, it may still
+    /// take effect.
+    pub fn cancel_command(&mut self, tid: u64) {
+        self.commands.remove(&tid);
     }
 
     /// Requests the newest version of a map. Returns the handle of the [`Event::Version`] to come.

@@ -149,6 +149,7 @@ impl Client {
         self.deadlines.cancel(&id);
         match self.waiting.remove(&id) {
             Some(WaitsFor::Op(op) | WaitsFor::Page(op)) => self.objecter.cancel(op),
+            Some(WaitsFor::MonCommand(tid)) => self.mon.cancel_command(tid),
             Some(WaitsFor::Tell) => self.tells.cancel(id),
             Some(WaitsFor::Linger) => self.lingers.cancel(id),
             Some(WaitsFor::Mon(tid)) => {
@@ -674,5 +675,35 @@ mod tests {
         let map = denc::to_bytes(&MonMap { fsid, ..MonMap::default() }, types::features::ALL);
         let msg = messages::MMonMap { map }.into();
         assert_eq!(fsids_after(Input::Message { conn: ConnId(1), via: Endpoint::Public, msg }), [fsid; 3]);
+    }
+
+    fn at(secs: u64) -> Now {
+        Now { mono: Duration::from_secs(secs), wall: UTime::default() }
+    }
+
+    /// The commands that are sent after an input.
+    fn commands_after(client: &mut Client, now: Now, input: Input) -> Vec<String> {
+        let mut out = Vec::new();
+        client.handle(now, &MemStore::default(), input, &mut out);
+        let command = |output| match output {
+            Output::Send { msg: Message { body: Body::MMonCommand(m), .. }, .. } => Some(m.cmd.concat()),
+            Output::Send { msg: Message { body: Body::MCommand(m), .. }, .. } => Some(m.cmd.concat()),
+            _ => None,
+        };
+        out.into_iter().filter_map(command).collect()
+    }
+
+    #[test]
+    fn a_command_that_has_timed_out_is_not_sent_in_the_next_session() {
+        let mons = vec![MonAddr { rank: 0, addrs: EntityAddrVec::default() }];
+        let mut client = Client::new(Setup { mons, mon_timeout: Some(Duration::from_secs(5)), ..Setup::default() });
+        let late = client.submit(Request::MonCommand { cmd: "late".to_owned(), data: Bytes::new() });
+        assert!(commands_after(&mut client, at(1), Input::Start).is_empty());
+        client.submit(Request::MonCommand { cmd: "in time".to_owned(), data: Bytes::new() });
+        assert!(commands_after(&mut client, at(7), Input::Wake).is_empty());
+        assert!(matches!(client.next_reply(), Some((id, Reply::Failed(errno::ETIMEDOUT))) if id == late));
+        let peer = crate::testing::peer(EntityName::mon(0));
+        let connected = Input::Connected { conn: ConnId(1), via: Endpoint::Public, peer, incoming: false };
+        assert_eq!(commands_after(&mut client, at(8), connected), ["in time"]);
     }
 }
