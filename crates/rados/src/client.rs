@@ -590,6 +590,7 @@ fn page_of(reply: &OpReply) -> Reply {
 
 impl Node for Client {
     fn handle(&mut self, now: Now, _store: &dyn ObjectRead, input: Input, out: &mut Vec<Output>) {
+        let first_output = out.len();
         self.objecter.check_silence(now, out);
         match input {
             Input::Start => self.mon.start(now, out),
@@ -612,6 +613,8 @@ impl Node for Client {
             // A client does not listen, and stores nothing.
             _ => {}
         }
+        // Before `maintain` sends commands: those go to new connections.
+        self.tells.closed(now, &out[first_output..]);
         self.maintain(now, out);
     }
 
@@ -636,6 +639,7 @@ mod tests {
     use types::{EntityAddrVec, UTime};
 
     use super::*;
+    use crate::request::TellTarget;
 
     #[test]
     fn requests_fail_at_once_if_the_monitors_do_not_accept_the_key() {
@@ -705,5 +709,28 @@ mod tests {
         let peer = crate::testing::peer(EntityName::mon(0));
         let connected = Input::Connected { conn: ConnId(1), via: Endpoint::Public, peer, incoming: false };
         assert_eq!(commands_after(&mut client, at(8), connected), ["in time"]);
+    }
+
+    #[test]
+    fn a_tell_is_sent_again_if_the_client_stops_connecting_to_its_osd() {
+        let (mut client, mut out) = (Client::new(Setup::default()), Vec::new());
+        client.mon_map = Some(MonMap::default());
+        // One operation is answered, and the next one waits for a new connection.
+        let objecter = &mut client.objecter;
+        objecter.set_ready(&mut out);
+        objecter.advance(Arc::new(crate::testing::first_map(|_| ())), false, &mut out);
+        objecter.connected(ConnId(1), &crate::testing::peer(EntityName::osd(0)));
+        let tid = objecter.submit(at(1), ObjectOp::new(1, "o").stat(), &mut out);
+        let reply = messages::MOSDOpReply { retry_attempt: -1, ..Default::default() };
+        objecter.reply(ConnId(1), tid, reply, &mut out);
+        objecter.reset(at(1), ConnId(1), &mut out);
+        objecter.submit(at(1), ObjectOp::new(1, "o").stat(), &mut out);
+
+        client.submit(Request::Tell { target: TellTarget::Osd(0), cmd: "version".to_owned(), data: Bytes::new() });
+        assert_eq!(commands_after(&mut client, at(2), Input::Continue), ["version"]);
+        // After a long silence, the client closes the connections that have not opened.
+        assert!(commands_after(&mut client, at(3600), Input::Wake).is_empty());
+        assert_eq!(commands_after(&mut client, at(3601), Input::Wake), ["version"]);
+        assert!(commands_after(&mut client, at(3602), Input::Wake).is_empty());
     }
 }

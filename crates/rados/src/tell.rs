@@ -100,6 +100,21 @@ impl Tells {
         }
     }
 
+    /// Sends commands again whose connection is closed by one of `outputs`. Operations and the session with the monitors
+    /// use the same connections, and no reset follows when they close one.
+    pub fn closed(&mut self, now: Now, outputs: &[Output]) {
+        for output in outputs {
+            match output {
+                Output::Close { conn } => self.reset(now, *conn),
+                Output::ClosePeer { addrs, .. } => {
+                    self.conns.retain(|_, peer| *peer != *addrs);
+                    self.failed(now, addrs);
+                }
+                _ => {}
+            }
+        }
+    }
+
     /// A connection failed.
     pub fn failed(&mut self, now: Now, addrs: &EntityAddrVec) {
         for tell in self.waiting.values_mut().filter(|t| t.sent.as_ref() == Some(addrs)) {
