@@ -236,7 +236,7 @@ impl Watches {
         for (soid, watches) in &mut self.objects {
             for (key, watch) in watches.iter_mut().filter(|(_, w)| w.record_due().is_some_and(|due| due <= now.mono)) {
                 let Silence { lasted, absent, .. } = watch.silence(now.mono);
-                let returned = watch.conn.is_some() && watch.recorded.is_some();
+                let returned = watch.has_returned();
                 watch.recorded = (!returned).then_some(RecordedSilence { at: now.mono, absent });
                 let silence = (!returned).then(|| WatcherSilence {
                     since: UTime::from_duration(now.wall.to_duration().saturating_sub(lasted)),
@@ -251,8 +251,9 @@ impl Watches {
     /// The object's info could not be updated: the update is due again after [`RETRY`].
     pub(crate) fn retry_update(&mut self, now: Now, update: &SilenceUpdate) {
         if let Some(watch) = self.watch(&update.soid, &update.watch) {
-            let still_recorded = RecordedSilence { at: Duration::ZERO, absent: Duration::ZERO };
-            watch.recorded = update.silence.is_none().then_some(still_recorded);
+            // An earlier record may still be there, which must be cleared when the client returns.
+            let at = if update.silence.is_some() { now.mono } else { Duration::ZERO };
+            watch.recorded = Some(RecordedSilence { at, absent: Duration::ZERO });
             watch.record_after = now.mono + RETRY;
         }
     }

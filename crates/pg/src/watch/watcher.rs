@@ -13,6 +13,10 @@ const SILENT_AFTER: Duration = Duration::from_secs(8);
 /// this long between attempts to connect to an OSD that was down (Ceph: `ms_max_backoff`).
 const RECONNECT_TIME: Duration = Duration::from_secs(15);
 
+/// Silence on an open connection counts towards [`RECONNECT_TIME`] up to this much. The client may have been unable to reach
+/// only this primary, so it keeps the time between two pings for the next one.
+const SILENCE_COUNTED_MAX: Duration = Duration::from_secs(10);
+
 /// When the absence of a client is first recorded. Most live clients have reconnected by then.
 const RECORD_AFTER: Duration = Duration::from_secs(1);
 
@@ -24,7 +28,8 @@ const RECORD_EVERY: Duration = Duration::from_secs(2);
 pub(super) struct Silence {
     pub as_of: Duration,
     pub lasted: Duration,
-    /// The part of it in which the client could have reconnected: it had no connection, and the PG was active.
+    /// The part of it in which the client could have reconnected: the PG was active, and the client had no connection, or its
+    /// pings were overdue.
     pub absent: Duration,
 }
 
@@ -97,11 +102,18 @@ impl Watch {
         match self.conn {
             // A client that does not ping counts as alive as long as its connection.
             Some(_) if !self.will_ping => Silence::starting(now),
-            Some(_) => Silence { as_of: now, lasted, absent: Duration::ZERO },
+            Some(_) => {
+                Silence { as_of: now, lasted, absent: lasted.saturating_sub(SILENT_AFTER).min(SILENCE_COUNTED_MAX) }
+            }
             None => {
                 Silence { as_of: now, lasted, absent: self.silence.absent + now.saturating_sub(self.silence.as_of) }
             }
         }
+    }
+
+    /// Whether the client has pinged since its silence was recorded.
+    pub fn has_returned(&self) -> bool {
+        self.conn.is_some() && self.recorded.is_some_and(|recorded| self.silence.as_of > recorded.at)
     }
 
     /// When the object's info must be updated: the client is silent, or no longer is.
@@ -109,7 +121,10 @@ impl Watch {
         let last_heard = self.silence.as_of;
         let due = match (self.conn, self.recorded) {
             (Some(_), None) if self.will_ping => last_heard + SILENT_AFTER,
-            (Some(_), Some(recorded)) if last_heard > recorded.at => last_heard,
+            _ if self.has_returned() => last_heard,
+            (Some(_), Some(recorded)) if recorded.absent < SILENCE_COUNTED_MAX => {
+                last_heard + SILENT_AFTER + SILENCE_COUNTED_MAX.min(recorded.absent + RECORD_EVERY)
+            }
             (Some(_), _) => return None,
             (None, recorded) => {
                 let next = recorded.map_or(RECORD_AFTER, |recorded| recorded.absent + RECORD_EVERY);
