@@ -61,7 +61,7 @@ pub trait Disk {
     fn submit(&mut self, token: Token, txn: Transaction);
 
     /// Allows everything submitted to be committed, as one group.
-    fn flush(&mut self) {}
+    fn commit(&mut self) {}
 
     /// Sets how the data of later transactions is compressed.
     fn set_compression(&mut self, _pools: PoolCompression) {}
@@ -75,11 +75,14 @@ pub trait Disk {
     /// Reads data; `None` if that would have to wait for the disk.
     fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>>;
 
-    /// Begins a small read that waits for the disk, at the latest with the next [`Self::flush`]; `false` if it needs
+    /// Begins a small read that waits for the disk, at the latest with the next [`Self::flush_reads`]; `false` if it needs
     /// [`Self::bulk_reader`].
     fn start_read(&mut self, _request: &ReadRequest) -> bool {
         false
     }
+
+    /// Hands these reads to the disk together.
+    fn flush_reads(&mut self) {}
 
     /// The next of these reads that has finished. Without data, it has to be repeated with [`Self::bulk_reader`].
     fn next_read(&mut self) -> Option<(ReadRequest, Option<Bytes>)> {
@@ -171,8 +174,8 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
         (**self).submit(token, txn);
     }
 
-    fn flush(&mut self) {
-        (**self).flush();
+    fn commit(&mut self) {
+        (**self).commit();
     }
 
     fn set_compression(&mut self, pools: PoolCompression) {
@@ -193,6 +196,10 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
 
     fn start_read(&mut self, request: &ReadRequest) -> bool {
         (**self).start_read(request)
+    }
+
+    fn flush_reads(&mut self) {
+        (**self).flush_reads();
     }
 
     fn next_read(&mut self) -> Option<(ReadRequest, Option<Bytes>)> {

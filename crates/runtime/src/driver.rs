@@ -26,7 +26,8 @@ use crate::allocator;
 use crate::describe;
 use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
 use crate::files::FileWatch;
-use crate::load::machine_load;
+use crate::group_commit::GroupCommit;
+use crate::load::{CpuWatch, machine_load};
 use crate::log::{self, NodeLog};
 use crate::net::Endpoints;
 use crate::run::RuntimeConfig;
@@ -71,6 +72,8 @@ pub(crate) struct Driver<N, D> {
     completed: Vec<Completion>,
     /// The size of the data submitted since the last [`Self::flush`].
     gathered_bytes: usize,
+    group_commit: GroupCommit,
+    cpu: CpuWatch,
     internal_tx: mpsc::UnboundedSender<Internal>,
     internal: mpsc::UnboundedReceiver<Internal>,
     admin: AdminQueue,
@@ -137,6 +140,8 @@ impl<N: Node, D: Disk> Driver<N, D> {
             completions,
             completed: Vec::new(),
             gathered_bytes: 0,
+            group_commit: GroupCommit::new(),
+            cpu: CpuWatch::new(),
             internal_tx,
             internal,
             admin,
@@ -195,12 +200,15 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.gathered_bytes >= GATHER_BYTES_MAX
     }
 
-    /// Commits all transactions of the last turns as a group, and writes all messages to the sockets.
+    /// Commits the transactions of the last turns unless they wait for more, and writes all messages to the sockets.
     fn flush(&mut self) {
         let mut links = std::mem::take(&mut self.links);
         loop {
             self.gathered_bytes = 0;
-            self.disk.flush();
+            if self.group_commit.take_due(self.mono) {
+                self.disk.commit();
+            }
+            self.disk.flush_reads();
             self.shell.take_dirty(&mut links);
             let mut all_there = true;
             for link in links.drain(..) {
@@ -273,7 +281,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             Some((_, until)) => Some(until),
             None => self.shell.next_deadline(),
         };
-        self.wakeup.set(self.started, deadline);
+        self.wakeup.set(self.started, deadline.into_iter().chain(self.group_commit.deadline()).min());
         let mut waited = false;
         poll_fn(|cx| {
             let mut awake = self.sockets.ready.poll_any(cx).is_ready();
@@ -356,7 +364,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Submit { token, txn } => {
-                self.gathered_bytes += txn.data_len();
+                let bytes = txn.data_len();
+                self.gathered_bytes += bytes;
+                self.group_commit.submitted(self.mono, bytes, self.shell.uncommitted(), || self.cpu.is_busy());
                 self.disk.submit(token, txn);
             }
             Effect::Compress(pools) => self.disk.set_compression(pools),

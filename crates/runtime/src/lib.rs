@@ -10,8 +10,8 @@
 //! - [`AdminHandle`]: commands from within the process or from the admin socket.
 //! - [`Allocator`]: where the program's memory comes from.
 //!
-//! Each turn of the loop reads and handles everything that has arrived, commits all new transactions as a group, and
-//! writes to each connection once.
+//! Each turn of the loop reads and handles everything that has arrived, commits all new transactions as a group
+//! (`group_commit` may let them wait for more), and writes to each connection once.
 
 // A few modules allow it, and explain each use.
 #![deny(unsafe_code)]
@@ -23,6 +23,7 @@ mod describe;
 mod disk;
 mod driver;
 mod files;
+mod group_commit;
 mod load;
 mod local_time;
 mod log;

@@ -63,10 +63,13 @@ impl Disk for StoreDisk {
         }
     }
 
-    fn flush(&mut self) {
+    fn commit(&mut self) {
         if let Some(store) = &self.store {
             store.release();
         }
+    }
+
+    fn flush_reads(&mut self) {
         if let Some(ring) = &mut self.ring {
             ring.submit();
         }

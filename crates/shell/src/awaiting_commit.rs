@@ -44,6 +44,10 @@ impl<M> SendsAwaitingCommit<M> {
         self.pending.is_empty()
     }
 
+    pub fn uncommitted(&self) -> usize {
+        self.pending.len()
+    }
+
     /// Returns the message if it may be sent now, and keeps it otherwise.
     pub fn push(&mut self, conn: ConnId, after: Option<Token>, message: M) -> Option<M> {
         match after.and_then(|token| self.waiting.get_mut(&token)) {

@@ -283,6 +283,11 @@ impl<N: Node> Shell<N> {
         }
     }
 
+    /// How many submitted transactions have not committed.
+    pub fn uncommitted(&self) -> usize {
+        self.awaiting_commit.uncommitted()
+    }
+
     /// Whether all submitted transactions have committed.
     pub fn all_committed(&self) -> bool {
         self.awaiting_commit.all_committed()
