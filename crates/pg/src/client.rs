@@ -695,7 +695,8 @@ impl Primary {
         let expired = pg.watches.expire(env.now, &mut sends);
         send_to_clients(env, sends);
         self.remove_watches(pg, env, &expired);
-        for updates in pg.watches.silence_updates(env.now).chunk_by(|a, b| a.soid == b.soid) {
+        let answers_pings = pg.readable(env.now.mono) == Readable::Yes;
+        for updates in pg.watches.silence_updates(env.now, answers_pings).chunk_by(|a, b| a.soid == b.soid) {
             if !self.change_watchers(pg, env, &updates[0].soid.head(), |op_env| ops::record_silence(op_env, updates)) {
                 updates.iter().for_each(|update| pg.watches.retry_update(env.now, update));
             }

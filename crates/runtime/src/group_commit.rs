@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-/// How long a transaction waits for others at most.
+/// How long a transaction waits for others. The timer may add as much again.
 const WAIT_MAX: Duration = Duration::from_millis(2);
 /// The time in which a group should fill. The rest is a margin, since transactions arrive in bursts.
 const FILL_TIME: Duration = Duration::from_micros(1500);
@@ -21,8 +21,8 @@ const BYTES_MAX: usize = 128 << 10;
 const GROUPS_IN_PROGRESS: usize = 3;
 /// How often the size of groups is chosen.
 const PERIOD: Duration = Duration::from_millis(100);
-/// How many full groups make up for an incomplete one.
-const PENALTY: u32 = 10;
+/// How many full groups save the time that an incomplete one costs.
+const PENALTY: u32 = 24;
 /// The credit at first, and after a pause.
 const FIRST_CREDIT: u32 = 2 * PENALTY;
 const CREDIT_MAX: u32 = 8 * PENALTY;
@@ -177,14 +177,16 @@ mod tests {
 
     #[test]
     fn a_client_that_waits_for_all_its_writes_loses_little_time() {
-        let (mut load, mut lost) = (Load::steady(), Duration::ZERO);
-        while load.now < 10 * PAUSE {
-            (0..16).for_each(|_| _ = load.write());
-            lost += load.wait();
+        for burst in [16, 64, 100] {
+            let (mut load, mut lost) = (Load::steady(), Duration::ZERO);
+            while load.now < 10 * PAUSE {
+                (0..burst).for_each(|_| _ = load.write());
+                lost += load.wait();
+            }
+            assert!(!lost.is_zero() && lost < load.now / 100, "{burst} at a time: {lost:?}");
+            load.now += PAUSE;
+            assert_eq!(load.group_size(), 6, "a steady load forms groups again");
         }
-        assert!(!lost.is_zero() && lost < load.now / 200, "{lost:?}");
-        load.now += PAUSE;
-        assert_eq!(load.group_size(), 6, "a steady load forms groups again");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What a 4 KiB object write and read cost, and the first write to a larger object after a snapshot:
-//! `cargo run --release -p store --example store-bench DIR [N [DEPTH [SIZE [RATE]]]]`. The last tenth of the objects is
-//! written at this rate. If it is below what the disk can do, the longest wait is the store's and not the disk's.
+//! `cargo run --release -p store --example store-bench [--replica] DIR [N [DEPTH [SIZE [RATE]]]]`. The last tenth of the
+//! objects is written at this rate. If it is below what the disk can do, the longest wait is the store's and not the disk's.
+//! With `--replica`, data bypasses the page cache, as that of a replica does.
 
 #![allow(unsafe_code, reason = "clock_gettime has no safe interface")]
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
@@ -13,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use store::{Geometry, Options, Store, StoreEvent};
-use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid};
+use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid, op_flag};
 
 /// What the daemons' allocator is based on.
 #[global_allocator]
@@ -38,7 +39,7 @@ fn object_info(n: u64) -> Bytes {
 }
 
 /// As a PG writes it: data, object_info and SnapSet, one log entry in and one old one out, the info.
-fn write(n: u64, data: &Bytes) -> Transaction {
+fn write(n: u64, data: &Bytes, fadvise: u32) -> Transaction {
     let coll = Coll::Pg(PgId::new(1, 0).into());
     let (oid, meta) = (object(n), GHObject::pgmeta(PgId::new(1, 0)));
     let log_key = |n: u64| format!("0000000010.{n:020}").as_str().into();
@@ -47,7 +48,7 @@ fn write(n: u64, data: &Bytes) -> Transaction {
     let mut ops = vec![
         TxOp::Touch { coll, oid: oid.clone() },
         TxOp::SetAllocHint { coll, oid: oid.clone(), object_size: 4096, write_size: 4096, flags: 0 },
-        TxOp::Write { coll, oid: oid.clone(), off: 0, data: data.clone(), fadvise: 0 },
+        TxOp::Write { coll, oid: oid.clone(), off: 0, data: data.clone(), fadvise },
         TxOp::SetAttrs { coll, oid, attrs },
         TxOp::OmapSet { coll, oid: meta.clone(), keys },
     ];
@@ -92,9 +93,10 @@ impl Since {
     }
 }
 
-/// Writes 4 KiB each to objects of 4 MiB, as they are and after a snapshot.
+/// Writes 4 KiB each to objects of 4 MiB, as they are and after a snapshot. The two kinds take turns, and medians are
+/// compared, because a checkpoint can slow down a few writes in a row.
 fn measure_snapshots(store: &Store, wait: &dyn Fn()) {
-    const OBJECTS: u64 = 32;
+    const OBJECTS: u64 = 200;
     let coll = Coll::Pg(PgId::new(1, 0).into());
     let write = |n: u64, len: usize| {
         let data = Bytes::from(vec![n as u8; len]);
@@ -105,17 +107,22 @@ fn measure_snapshots(store: &Store, wait: &dyn Fn()) {
         dest.hobj.snap = 1;
         TxOp::Clone { coll, oid: object(u64::MAX - n), dest }
     };
-    let run = |what: &str, ops: &dyn Fn(u64) -> Vec<TxOp>| {
-        let since = Since::now();
-        for n in 0..OBJECTS {
-            store.submit(n, &Transaction { ops: ops(n) }).expect("submit");
-            wait();
-        }
-        since.print(what, OBJECTS, Duration::ZERO);
+    let run = |ops: Vec<TxOp>| {
+        let start = Instant::now();
+        store.submit(0, &Transaction { ops }).expect("submit");
+        wait();
+        start.elapsed()
     };
-    run("4 MiB objects", &|n| vec![write(n, 4 << 20)]);
-    run("4 KiB each into them", &|n| vec![write(n, 4096)]);
-    run("the same after a snapshot", &|n| vec![clone(n), write(n, 4096)]);
+    for n in 0..OBJECTS {
+        run(vec![write(n, 4 << 20)]);
+    }
+    let pair = |n: u64| (run(vec![write(2 * n, 4096)]), run(vec![clone(2 * n + 1), write(2 * n + 1, 4096)]));
+    let (plain, first): (Vec<_>, Vec<_>) = (0..OBJECTS / 2).map(pair).unzip();
+    let [plain, first] = [plain, first].map(|mut times| {
+        times.sort();
+        times[times.len() / 2].as_secs_f64() * 1e6
+    });
+    println!("4 KiB into 4 MiB: {plain:.0} us; after a snapshot: {first:.0} us, {:.2} times as long", first / plain);
 }
 
 fn open(dir: &Path, after: &str) -> Store {
@@ -126,7 +133,8 @@ fn open(dir: &Path, after: &str) -> Store {
 }
 
 fn main() {
-    let mut args = std::env::args().skip(1);
+    let mut args = std::env::args().skip(1).peekable();
+    let fadvise = args.next_if_eq("--replica").map_or(0, |_| op_flag::FADVISE_DONTNEED);
     let dir = PathBuf::from(args.next().expect("a folder"));
     let n: u64 = args.next().and_then(|n| n.parse().ok()).unwrap_or(50_000);
     let depth: u64 = args.next().and_then(|n| n.parse().ok()).unwrap_or(16);
@@ -158,7 +166,7 @@ fn main() {
             std::thread::sleep(due.saturating_sub(begin.elapsed()));
         }
         submitted.push_back(Instant::now());
-        store.submit(i, &write(i, &data)).expect("submit");
+        store.submit(i, &write(i, &data, fadvise)).expect("submit");
         while submitted.len() as u64 >= depth {
             longest = longest.max(wait_for_commit(&mut submitted));
         }

@@ -231,11 +231,15 @@ impl Watches {
     }
 
     /// Returns the updates of objects' infos that are due. Each is returned once; see [`Self::retry_update`].
-    pub fn silence_updates(&mut self, now: Now) -> Vec<SilenceUpdate> {
+    pub fn silence_updates(&mut self, now: Now, answers_pings: bool) -> Vec<SilenceUpdate> {
         let mut out = Vec::new();
         for (soid, watches) in &mut self.objects {
             for (key, watch) in watches.iter_mut().filter(|(_, w)| w.record_due().is_some_and(|due| due <= now.mono)) {
-                let Silence { lasted, absent, .. } = watch.silence(now.mono);
+                if watch.conn.is_some() && !answers_pings {
+                    watch.record_after = now.mono + RETRY;
+                    continue;
+                }
+                let Silence { lasted, absent, .. } = watch.silence_to_record(now.mono);
                 let returned = watch.has_returned();
                 watch.recorded = (!returned).then_some(RecordedSilence { at: now.mono, absent });
                 let silence = (!returned).then(|| WatcherSilence {

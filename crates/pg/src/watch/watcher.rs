@@ -14,8 +14,8 @@ const SILENT_AFTER: Duration = Duration::from_secs(8);
 const RECONNECT_TIME: Duration = Duration::from_secs(15);
 
 /// Silence on an open connection counts towards [`RECONNECT_TIME`] up to this much. The client may have been unable to reach
-/// only this primary, so it keeps the time between two pings for the next one.
-const SILENCE_COUNTED_MAX: Duration = Duration::from_secs(10);
+/// only this primary, so it keeps enough time to ping the next one.
+const SILENCE_COUNTED_MAX: Duration = RECONNECT_TIME.saturating_sub(SILENT_AFTER);
 
 /// When the absence of a client is first recorded. Most live clients have reconnected by then.
 const RECORD_AFTER: Duration = Duration::from_secs(1);
@@ -102,12 +102,25 @@ impl Watch {
         match self.conn {
             // A client that does not ping counts as alive as long as its connection.
             Some(_) if !self.will_ping => Silence::starting(now),
+            // Only what was recorded counts: at other times, the PG may have kept its pings waiting.
             Some(_) => {
-                Silence { as_of: now, lasted, absent: lasted.saturating_sub(SILENT_AFTER).min(SILENCE_COUNTED_MAX) }
+                let recorded = self.recorded.filter(|_| !self.has_returned());
+                Silence { as_of: now, lasted, absent: recorded.map_or(Duration::ZERO, |recorded| recorded.absent) }
             }
             None => {
                 Silence { as_of: now, lasted, absent: self.silence.absent + now.saturating_sub(self.silence.as_of) }
             }
+        }
+    }
+
+    /// The silence as of now, if the PG would have answered a ping.
+    pub fn silence_to_record(&self, now: Duration) -> Silence {
+        let silence = self.silence(now);
+        match self.conn {
+            Some(_) => {
+                Silence { absent: silence.lasted.saturating_sub(SILENT_AFTER).min(SILENCE_COUNTED_MAX), ..silence }
+            }
+            None => silence,
         }
     }
 

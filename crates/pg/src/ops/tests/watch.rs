@@ -49,7 +49,7 @@ impl Rig {
         for _ in 0..secs {
             self.now.mono += Duration::from_secs(1);
             self.now.wall.sec += 1;
-            for update in self.watches.silence_updates(self.now) {
+            for update in self.watches.silence_updates(self.now, true) {
                 let peer = self.peer();
                 let set = crate::ops::record_silence(&mut self.env(&peer, &[]), &[update]).expect("something new");
                 self.submit(*set);
@@ -222,7 +222,7 @@ fn a_live_client_has_time_to_reconnect_and_then_a_full_timeout() {
         assert_eq!(r.run("o", vec![watch(10, watch_op::WATCH)]), 0);
         r.pass(29);
         r.new_interval(stays_primary);
-        r.pass(8);
+        r.pass(7);
         assert_eq!(r.expired(), []);
         assert_eq!(r.run("o", vec![watch(10, watch_op::RECONNECT)]), 0);
         r.pass(9);
@@ -234,6 +234,20 @@ fn a_live_client_has_time_to_reconnect_and_then_a_full_timeout() {
         r.pass(2);
         assert_eq!(r.expired().len(), 1);
     }
+}
+
+#[test]
+fn silence_does_not_shorten_the_time_to_reconnect_while_pings_are_kept_waiting() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("")]), 0);
+    assert_eq!(r.run("o", vec![watch(10, watch_op::WATCH)]), 0);
+    r.now.mono += Duration::from_secs(29);
+    assert_eq!(r.watches.silence_updates(r.now, false), []);
+    r.new_interval(true);
+    r.pass(14);
+    assert_eq!(r.expired(), []);
+    r.pass(1);
+    assert_eq!(r.expired().len(), 1);
 }
 
 #[test]
