@@ -4,6 +4,7 @@ use node::Level;
 use types::ObjectStatSum;
 
 use super::Kind;
+use super::keep_copy::damaged_heads;
 use super::run::Run;
 use super::verdict::Verdict;
 use crate::copy::PgCopy;
@@ -38,6 +39,8 @@ impl Primary {
         }
         let undecided = found.objects.iter().filter(|f| matches!(f.verdict, Verdict::Undecided(_)));
         self.scrub.undecided = undecided.take(UNDECIDED_MAX).cloned().collect();
+        self.scrub.damaged_heads =
+            damaged_heads(&self.scrub.undecided, if repair && kind.deep { &[] } else { &found.objects });
         self.scrub.bad_snapsets = if repair { found.bad_snapsets } else { Default::default() };
         if repair && !kind.deep && !found.objects.is_empty() {
             // A shallow scrub does not know enough for a repair, so a deep one follows.

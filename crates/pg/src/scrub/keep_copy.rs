@@ -1,8 +1,10 @@
 //! `keep_copy`: an operator chooses the good copy of an object where there is no evidence.
 
+use std::collections::BTreeSet;
+
 use node::Level;
-use types::errno::{EINVAL, ENOENT, EROFS};
-use types::{OsdId, PgId, PgShard, ScrubShard, shard_error as se};
+use types::errno::{EBUSY, EINVAL, ENOENT, EROFS};
+use types::{HObject, OsdId, PgId, PgShard, ScrubShard, shard_error as se};
 
 use super::candidate::info_in;
 use super::compare::Finding;
@@ -26,7 +28,8 @@ impl Pg {
     /// Replaces all other copies of the object `name` with that of an OSD.
     ///
     /// # Errors
-    /// If the last scrub did not leave the choice to the operator, or if that OSD has no usable copy.
+    /// If the last scrub did not leave the choice to the operator, if that OSD has no usable copy, or if the head of a
+    /// clone has to be repaired first.
     pub fn keep_copy(&mut self, env: &mut Env, name: &str, osd: OsdId) -> Result<String, (i32, String)> {
         let done = self.as_primary(env, |p, pg, env| p.keep_copy(pg, env, name, osd));
         done.unwrap_or_else(|| Err((EROFS, "not primary".into())))
@@ -46,6 +49,12 @@ impl Primary {
         let Some(repairs) = repairs.into_iter().collect::<Option<Vec<_>>>() else {
             return Err((EINVAL, format!("osd.{osd} has no usable copy of '{name}'")));
         };
+        if self.scrub.damaged_heads.iter().any(|head| head.oid == name) {
+            return Err((
+                EBUSY,
+                format!("the head of '{name}' has bad copies, too: run `ceph pg repair {pgid}` first"),
+            ));
+        }
         self.scrub.undecided.retain(|f| !is_chosen(f));
         let count = repairs.len();
         self.scrub.repairs.begin(true, count, 0);
@@ -57,6 +66,14 @@ impl Primary {
         let objects = if count == 1 { "object" } else { "objects" };
         Ok(format!("keeping the copy on osd.{osd} of {count} {objects}; the other copies are being replaced"))
     }
+}
+
+/// The heads of undecided clones that are among the unrepaired objects. Choosing a clone writes its head, and the info of a bad
+/// copy on the primary would then make the good ones look bad.
+pub(super) fn damaged_heads(undecided: &[Finding], unrepaired: &[Finding]) -> BTreeSet<HObject> {
+    let heads: BTreeSet<HObject> = undecided.iter().map(|f| f.soid.head()).collect();
+    let damaged = unrepaired.iter().filter(|f| matches!(f.verdict, Verdict::Replace { .. } | Verdict::Remove { .. }));
+    damaged.filter(|f| heads.contains(&f.soid)).map(|f| f.soid.clone()).collect()
 }
 
 /// The repair that replaces all other copies with that of `osd`; `None` if that copy is unusable.

@@ -104,6 +104,8 @@ pub(crate) struct Scrub {
     pub results: Option<Results>,
     /// Findings that an operator must decide.
     undecided: Vec<Finding>,
+    /// The heads of undecided clones that have bad copies themselves, which the last scrub did not repair.
+    damaged_heads: BTreeSet<HObject>,
     /// The heads whose snapsets are wrong on all copies, after a repair.
     bad_snapsets: BTreeSet<HObject>,
     pub repairs: Repairs,

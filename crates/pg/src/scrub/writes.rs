@@ -139,6 +139,11 @@ impl Primary {
 
     /// Clears a family's overlaps from a snapshot on, as soon as its head can be written. No scrub would find them wrong.
     pub(super) fn clear_overlaps(&mut self, pg: &mut PgCopy, env: &mut Env, head: HObject, since: SnapId) {
+        if self.scrub.repairs.is_unrecoverable(&head) {
+            // Our copy may be the bad one, and its info would replace that of the others.
+            let text = format!("{} cannot clear the overlaps of {head}: its repair has failed", pg.id.pgid);
+            return env.cluster_log(Level::Error, text);
+        }
         // A write would invalidate a choice among the copies of the head.
         let must_wait = self.scrub.repairs.is_queued(&head)
             || self.missing_loc.needs(&head).is_some()
