@@ -345,6 +345,8 @@ def explain_names_who_holds_an_image(t: Context) -> None:
         bench.kill()
         bench.wait()
     assert explained() == ['image_holder_silent']
+    report = json.loads(t.clients.run(t.binary, 'explain', '-f', 'json', '--conf', t.clients.conf, image).text)
+    assert 0 < report['findings'][0]['waiting']['seconds'] < 30, 'the time that is left, not the whole timeout'
     images.ours('create', '--size', '1M', 'parent')
     images.ours('snap', 'create', 'parent@s')
     image = images.pool + '/parent'

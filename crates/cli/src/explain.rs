@@ -99,11 +99,11 @@ fn print(args: &ExplainArgs, report: &Report) -> Result<()> {
 fn explain_one_image(args: &ExplainArgs, image: &str) -> Result<Option<i32>> {
     let target = connect(&args.cluster)?;
     let place = Place::decode(&target.place());
-    let session = target.session.map_err(|error| anyhow!("{error}: `spirula explain` says why"))?;
+    let mut session = target.session.map_err(|error| anyhow!("{error}: `spirula explain` says why"))?;
     if ::rbd::Pool::open(Arc::new(session.handle()), image, "").is_ok() {
         return Ok(None);
     }
-    match crate::tools::rbd::explained::facts(&session, image) {
+    match crate::tools::rbd::explained::facts(&mut session, image) {
         Ok(facts) => print(args, &explain_image(&facts).located(&place)).map(|()| Some(0)),
         Err((why, errno)) => {
             crate::complain!("spirula: {why}");

@@ -20,8 +20,8 @@ pub struct Watcher {
     pub addr: String,
     /// Whether it responds to notifications.
     pub answers: bool,
-    /// After this time without a sign of life, the OSD drops its watch.
-    pub timeout_seconds: u32,
+    /// After this much more time without a sign of life, the OSD drops its watch.
+    pub seconds_left: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,7 +142,7 @@ fn locked(image: &ImageFacts, lock: &Lock) -> Finding {
             )
         },
         Some(w) => {
-            let secs = w.timeout_seconds;
+            let secs = w.seconds_left;
             let text = format!("will help: within {secs} s, the next client that writes gets the lock");
             let safe = Safety::Unknown("it may only be disconnected from here, and still write".into());
             let sentence = format!("{who} at {addr} holds the lock but does not respond: it is dead or disconnected.");
@@ -302,7 +302,7 @@ mod tests {
     }
 
     fn watcher(answers: bool) -> Watcher {
-        Watcher { who: "client.7".to_owned(), addr: "10.0.0.1:0/9".to_owned(), answers, timeout_seconds: 30 }
+        Watcher { who: "client.7".to_owned(), addr: "10.0.0.1:0/9".to_owned(), answers, seconds_left: 30 }
     }
 
     fn causes(image: &ImageFacts) -> Vec<&'static str> {

@@ -87,6 +87,7 @@ static COMMANDS: &[Command] = &[
         "OSD benchmark: write <count> bytes (default 1G) in blocks of <size> (default 4M) to the store",
     ),
     read("git_version", "get git sha1"),
+    read("dump_watch_timeouts", "show how long each watch lasts unless its client is heard from"),
     read("dump_watchers", "show clients which have active watches, and on which objects"),
     read("dump_blocklist", "dump blocklisted clients and times"),
     read("dump_scrub_reservations", "show scrub reservations"),
@@ -343,6 +344,7 @@ impl Osd {
                 Reply::Bench(Bench::new(args, &self.cfg, cx.store.statfs().available)?.into())
             }
             "git_version" => Reply::Tree(Dump::obj().with("git_version", types::version::commit())),
+            "dump_watch_timeouts" => Reply::Tree(self.dump_watch_timeouts(cx)),
             "dump_watchers" => Reply::Tree(self.dump_watchers()),
             "dump_blocklist" => Reply::Tree(self.dump_blocklist()),
             "dump_scrub_reservations" => Reply::Tree(self.dump_scrub_reservations()),

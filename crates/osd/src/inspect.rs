@@ -26,6 +26,16 @@ impl Osd {
         Dump::arr("watch", led.flat_map(pg::Pg::watchers).map(watch).collect::<Vec<_>>())
     }
 
+    /// How long the same watches last without another ping. (Not in Ceph.)
+    pub(crate) fn dump_watch_timeouts(&self, cx: &Cx) -> Dump {
+        let led = self.pgs.values().filter(|pg| pg.is_primary());
+        let watch = |((cookie, name), deadline): (&WatchKey, Duration)| {
+            let left = deadline.saturating_sub(cx.now.mono).as_secs_f64().ceil() as u64;
+            Dump::obj().with("client", name.to_string()).with("cookie", *cookie).with("seconds_left", left)
+        };
+        Dump::arr("watch", led.flat_map(pg::Pg::watch_deadlines).map(watch).collect::<Vec<_>>())
+    }
+
     pub(crate) fn dump_blocklist(&self) -> Dump {
         let entries = self.maps.as_ref().map(|m| m.current().blocklist.entries.clone()).unwrap_or_default();
         let entry = |(addr, until): (EntityAddr, UTime)| {

@@ -15,6 +15,11 @@ impl Pg {
         self.pg.watches.all()
     }
 
+    /// When these watches expire unless their clients are heard from.
+    pub fn watch_deadlines(&self) -> impl Iterator<Item = (&WatchKey, Duration)> {
+        self.pg.watches.deadlines()
+    }
+
     pub fn up(&self) -> &[OsdId] {
         &self.pg.ua.up
     }

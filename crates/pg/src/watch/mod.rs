@@ -156,6 +156,11 @@ impl Watches {
         self.objects.iter().flat_map(|(soid, at)| at.iter().map(move |(key, w)| (soid, key, w.timeout, &w.addr)))
     }
 
+    /// When watches expire unless their clients are heard from.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = (&WatchKey, Duration)> {
+        self.objects.values().flatten().filter_map(|(key, watch)| Some((key, watch.deadline?)))
+    }
+
     pub(crate) fn is_connected(&self, soid: &HObject, key: &WatchKey) -> bool {
         self.objects.get(soid).and_then(|w| w.get(key)).is_some_and(|w| w.conn.is_some())
     }

@@ -1,11 +1,15 @@
 //! Collects the facts about an image for `spirula explain POOL/IMAGE`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ::explain::image::{self, ImageFacts, Lock, Phase, Snap, Watcher};
+use ::rados::{Reply, Request, TellTarget};
 use ::rbd::lock::WRITERS_TAG;
 use ::rbd::migration::{Migration, Side, state};
 use ::rbd::{ChildSpec, Errno, Image, Pool, directory, lock};
+use bytes::Bytes;
+use serde_json::{Value, json};
 use types::EntityName;
 use types::errno::ENOENT;
 
@@ -13,9 +17,12 @@ use super::show::path;
 use super::spec::Spec;
 use crate::tools::{Session, strerror};
 
+/// How long an OSD may take to say when watches expire.
+const TELL_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// # Errors
 /// A message, and the errno.
-pub(crate) fn facts(session: &Session, name: &str) -> Result<ImageFacts, (String, i32)> {
+pub(crate) fn facts(session: &mut Session, name: &str) -> Result<ImageFacts, (String, i32)> {
     let spec = Spec::parse(name, false).map_err(|failure| (failure.0, failure.1))?;
     let (pool, namespace) = (spec.pool.unwrap_or_default(), spec.namespace.unwrap_or_default());
     let failed = |what: &str| {
@@ -37,23 +44,34 @@ pub(crate) fn facts(session: &Session, name: &str) -> Result<ImageFacts, (String
         .map_err(failed("cannot read the state"))?;
     // The commands for the image need its new name.
     let name = migration.as_ref().map_or(name, |migration| &migration.target).to_owned();
-    of_image(&image, name, migration).map_err(failed("cannot read the state"))
+    of_image(session, &image, name, migration).map_err(failed("cannot read the state"))
 }
 
-fn of_image(image: &Image, name: String, migration: Option<image::Migration>) -> Result<ImageFacts, Errno> {
+fn of_image(
+    session: &mut Session,
+    image: &Image,
+    name: String,
+    migration: Option<image::Migration>,
+) -> Result<ImageFacts, Errno> {
     let header = image.header()?;
     let lockers = lock::info(image.pool(), &image.header_object())?;
     let is_manual = lockers.tag != WRITERS_TAG;
     let lock = |l: lock::Locker| Lock { who: l.who.to_string(), addr: l.addr, id: l.cookie, is_manual };
     let watchers = image.watchers()?;
     let unresponsive = if watchers.is_empty() { Vec::new() } else { image.silent_watches()? };
+    let timeouts =
+        if unresponsive.is_empty() { Vec::new() } else { watch_timeouts(session, image).unwrap_or_default() };
+    let seconds_left = |w: &types::WatchItem| {
+        let found = timeouts.iter().find(|t| t["client"] == w.name.to_string() && t["cookie"] == w.cookie)?;
+        u32::try_from(found["seconds_left"].as_u64()?).ok()
+    };
     let watcher = |w: &types::WatchItem| Watcher {
         who: w.name.to_string(),
         addr: w.addr.legacy_str(),
         answers: !unresponsive
             .iter()
             .any(|(gid, cookie)| EntityName::client(*gid as i64) == w.name && *cookie == w.cookie),
-        timeout_seconds: w.timeout_seconds,
+        seconds_left: seconds_left(w).unwrap_or(w.timeout_seconds),
     };
     let mut clones_in_trash = Vec::new();
     let mut names = |children: Vec<ChildSpec>| -> Vec<String> {
@@ -89,6 +107,17 @@ fn of_image(image: &Image, name: String, migration: Option<image::Migration>) ->
         clones_in_trash,
         needs_lock: header.features & ::rbd::features::EXCLUSIVE_LOCK != 0,
     })
+}
+
+/// How long the watches on the OSD with the image's header last. `None` if it is too old to tell, or our key may not ask.
+fn watch_timeouts(session: &mut Session, image: &Image) -> Option<Vec<Value>> {
+    let (pool, header) = (image.pool(), image.header_object());
+    let map = pool.map().ok()?;
+    let pg = map.raw_pg_to_pg(map.object_to_pg(pool.id, &header.as_str().into(), &"".into(), &pool.nspace, None)?)?;
+    let cmd = json!({"prefix": "dump_watch_timeouts", "format": "json"}).to_string();
+    let request = Request::Tell { target: TellTarget::Osd(map.pg_primary(pg)), cmd, data: Bytes::new() };
+    let Reply::Command(reply) = session.call_within(request, TELL_TIMEOUT)? else { return None };
+    serde_json::from_slice(&reply.data).ok()
 }
 
 fn of_migration(migration: &Migration, target: &Image) -> Result<image::Migration, Errno> {
