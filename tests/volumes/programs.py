@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Tests further programs that use images: libvirt, rbd-fuse, nbdcopy, `rbd watch`, one in C, and rbd-nbd with encryption.
+"""Tests further programs that use images: libvirt, rbd-fuse, nbdcopy, nbd-client, `rbd watch`, one in C, and rbd-nbd with encryption.
 
     programs.py [--spirula PROGRAM | --conf CEPH.CONF]
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -27,6 +28,7 @@ INSTALLED = {
     'libvirt-clients': '/usr/bin/virsh',
     'libvirt-daemon': '/usr/sbin/libvirtd',
     'libvirt-daemon-driver-storage-rbd': '/usr/share/doc/libvirt-daemon-driver-storage-rbd',
+    'nbd-client': '/usr/sbin/nbd-client',
     'rbd-fuse': '/usr/bin/rbd-fuse',
     'rbd-nbd': '/usr/bin/rbd-nbd',
 }
@@ -48,6 +50,15 @@ device=$(rbd-nbd map $encrypted $POOL/encrypted)
 head -c $((MIB << 20)) $device | cmp - /data
 rbd-nbd unmap $device
 result encrypted $(md5 /data)
+"""
+#: With its path, because busybox has an `nbd-client` too.
+NBD_CLIENT_JOB = """
+dd if=/dev/urandom of=/data bs=1M count=$MIB 2>/dev/null
+/usr/sbin/nbd-client 127.0.0.1 $PORT /dev/nbd0
+dd if=/data of=/dev/nbd0 bs=1M conv=fsync 2>/dev/null
+dd if=/dev/nbd0 bs=1M iflag=direct 2>/dev/null | cmp - /data
+/usr/sbin/nbd-client -d /dev/nbd0
+result written $(md5 /data)
 """
 
 
@@ -159,6 +170,20 @@ def rbd_nbd(t: Trial, access: Access) -> None:
         assert guest.wait_result('encrypted') != t.librbd_md5('encrypted', SIZE)
 
 
+def nbd_client(t: Trial, access: Access) -> None:
+    """In a virtual machine too, and over a port: the guest cannot reach a Unix socket of this machine."""
+    t.rbd('create', '--size', f'{SIZE}B', 'device')
+    with running(t, t.binary, 'rbd', '-p', POOL, 'serve', '--port', 0, 'device') as output:
+        address = re.compile(r'nbd://127\.0\.0\.1:(\d+)\s')
+        t.clients.wait('the address', lambda: address.search(output.read_text()))
+        port = address.findall(output.read_text())[0]
+        initramfs = access.initramfs(NBD_CLIENT_JOB, ['virtio_pci', 'virtio_net', 'nbd'], MIB=SIZE // MIB, PORT=port)
+        initramfs.add_program('/usr/sbin/nbd-client')
+        kernel = stock_kernel(initramfs.write(t.folder / 'initramfs'))
+        with Guest(t.folder, 'nbd-client', *kernel, *NETWORK) as guest:
+            assert guest.wait_result('written') == t.librbd_md5('device')
+
+
 def test(t: Trial) -> None:
     if os.geteuid() != 0 or not os.path.exists('/dev/fuse'):
         raise packages.Missing('this needs root and /dev/fuse')
@@ -176,6 +201,8 @@ def test(t: Trial) -> None:
     t.say('a C program that uses librbd, with and without its cache')
     rbd_nbd(t, access)
     t.say('rbd-nbd, also with encryption')
+    nbd_client(t, access)
+    t.say('nbd-client on `spirula rbd serve`')
 
 
 if __name__ == '__main__':
