@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import pty
 import random
+import re
 import shutil
 import signal
 import socket
@@ -13,8 +15,9 @@ import subprocess
 import tempfile
 import threading
 import time
+import tty
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from cluster import ROOT, run
@@ -529,6 +532,39 @@ def an_import_from_a_pipe_ends_at_ctrl_c_but_not_at_a_hangup_under_nohup(t: Cont
             importer.stdin.flush()
             importer.send_signal(number)
         assert (importer.returncode == 0) == is_kept == (name in images.debian('ls').text.split()), name
+
+
+def on_a_terminal(images: Images, *args: str) -> str:
+    """What our program prints if its standard error is a terminal."""
+    screen, terminal = pty.openpty()
+    # Otherwise the terminal adds a carriage return to each newline.
+    tty.setraw(terminal)
+    command = [images.t.binary, 'rbd', '-p', images.pool, *args]
+    shown = b''
+    with subprocess.Popen(command, env=images.t.clients.env, stdout=subprocess.DEVNULL, stderr=terminal):
+        os.close(terminal)
+        # A terminal ends with EIO.
+        with open(screen, 'rb', buffering=0) as output, suppress(OSError):
+            while more := output.read(4096):
+                shown += more
+    return shown.decode()
+
+
+@test
+def progress_has_a_bar_on_a_terminal_but_not_on_a_pipe(t: Context) -> None:
+    images = Images(t)
+    images.ours('create', '--size', '32M', '--thick-provision', 'disk')
+    export, done = ('export', 'disk', '-'), 'Exporting image: 100% complete...done.'
+    piped = images.ours(*export).err.decode()
+    assert re.fullmatch(rf'(\rExporting image: \d+% complete\.\.\.)+\r{re.escape(done)}\n', piped), repr(piped)
+    first, *steps, last = on_a_terminal(images, *export).split('\r')
+    percents = [int(re.findall(r'\d+', step)[0]) for step in steps]
+    assert first == '' and len(steps) > 1 and percents == sorted(set(percents)), (first, steps)
+    for percent, step in zip(percents, steps):
+        assert step == f'Exporting image: {percent}% complete... [{"#" * (30 * percent // 100):-<30}]', step
+    # Spaces erase the bar.
+    assert last.rstrip(' \n') == done and last.endswith('\n') and len(last) > len(steps[-1]), repr(last)
+    assert on_a_terminal(images, *export, '--no-progress') == ''
 
 
 @test
