@@ -4,12 +4,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use denc::{ByteStr, to_bytes};
 use sorted::SortedMap;
 use types::errno::{EEXIST, EINVAL, ENOENT};
 
+use crate::clone::metadata;
+use crate::directory::{CHILDREN, DIRECTORY, TRASH};
 use crate::testing::Fake;
 use crate::tests::{OBJECT, Random, contents, small};
-use crate::{CloneOptions, Image, Pool, Quiesce, Result, Snap, Writer, clone, create, quiet};
+use crate::{CloneOptions, Image, Pool, Quiesce, Result, Snap, Writer, clone, create, quiet, remove};
 
 const SIZE: u64 = 7 * OBJECT + 100;
 const VICTIM: u64 = 77;
@@ -190,4 +193,57 @@ fn a_rollback() {
 #[test]
 fn flattening() {
     kill_during("flatten", |image| image.flatten(&quiet), |_| ());
+}
+
+/// An image with data, metadata and the protected snapshot `s`, so that cloning it takes every step.
+fn protected_parent(pool: &Pool) -> Writer {
+    create(pool, "parent", SIZE, &small()).expect("created");
+    let parent = Writer::open(pool, "parent").expect("open");
+    parent.write(OBJECT, &Bytes::from_static(b"inherited")).expect("written");
+    let mut pairs: SortedMap<ByteStr, Bytes> = SortedMap::new();
+    pairs.insert(ByteStr::from("key"), Bytes::from_static(b"value"));
+    pool.change(&parent.header_object(), "metadata_set", &to_bytes(&pairs, 0)).expect("set");
+    parent.snap_create("s", Quiesce::Skip).expect("a snapshot");
+    parent.snap_protect("s").expect("protected");
+    parent
+}
+
+#[test]
+fn an_interrupted_clone_can_be_removed_and_made_again() {
+    for (old_format, cut_off) in [(false, false), (false, true), (true, false), (true, true)] {
+        let options = CloneOptions { old_format, ..CloneOptions::default() };
+        for writes in 0_u32.. {
+            let when = format!("after {writes} writes (old format: {old_format}, cut off: {cut_off})");
+            let fake = Arc::new(Fake::default());
+            let (pool, victims) = (fake.pool(10), fake.pool(VICTIM));
+            let parent = protected_parent(&pool);
+            let victims_parent = Image::open(&victims, "parent").expect("open");
+            match cut_off {
+                false => fake.kill_after(VICTIM, writes),
+                true => fake.cut_off_after(VICTIM, writes),
+            }
+            let has_ended = clone(&victims_parent, "s", &victims, "disk", &options).is_ok();
+            fake.kill(VICTIM);
+            if !has_ended {
+                // The first write takes the name.
+                let removed = if writes == 0 && !cut_off { Err(ENOENT) } else { Ok(()) };
+                assert_eq!(remove(&pool, "disk", &quiet), removed, "{when}");
+                assert_eq!(clone(&parent, "s", &pool, "disk", &options).map(drop), Ok(()), "{when}");
+            }
+            let disk = Image::open(&pool, "disk").expect("open");
+            assert!(contents(&disk) == contents(&parent), "{when}");
+            assert_eq!(metadata(&disk).expect("its metadata").len(), 1, "{when}");
+            // A clone that is still registered would keep the snapshot, and with it the parent.
+            assert_eq!(remove(&pool, "disk", &quiet), Ok(()), "{when}");
+            assert_eq!(parent.snap_unprotect("s"), Ok(()), "{when}");
+            assert_eq!(parent.snap_remove("s"), Ok(()), "{when}");
+            drop(parent);
+            assert_eq!(remove(&pool, "parent", &quiet), Ok(()), "{when}");
+            let left: Vec<String> = fake.names().into_iter().filter(|name| name.as_str() != CHILDREN).collect();
+            assert_eq!(left, [DIRECTORY, TRASH], "{when}");
+            if has_ended {
+                break;
+            }
+        }
+    }
 }
