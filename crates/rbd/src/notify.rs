@@ -236,18 +236,31 @@ mod tests {
         }
     }
 
+    /// The samples of a type in the public corpus of a release, if that is present.
+    fn corpus(release: &str, name: &str) -> Option<Vec<Bytes>> {
+        let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/reference");
+        let folder = std::env::var("SPIRULA_REFERENCE").unwrap_or(beside.to_owned());
+        let file = format!("{folder}/corpus/corpus-{release}.tar.xz");
+        if !std::path::Path::new(&file).is_file() {
+            println!("skipped: {file} is not at hand");
+            return None;
+        }
+        let pattern = format!("*/librbd::watch_notify::{name}/*");
+        let args = ["-xJOf", file.as_str(), "--wildcards", pattern.as_str()];
+        let mut rest = Bytes::from(std::process::Command::new("tar").args(args).output().unwrap().stdout);
+        let mut samples = Vec::new();
+        while !rest.is_empty() {
+            let len = 6 + u32::from_le_bytes(rest[2..6].try_into().unwrap()) as usize;
+            samples.push(rest.split_to(len));
+        }
+        Some(samples)
+    }
+
     #[test]
     fn messages_of_the_public_corpus_are_written_as_they_were_read() {
-        let beside = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared/reference");
-        let file = std::env::var("SPIRULA_REFERENCE").unwrap_or(beside.to_owned()) + "/corpus/corpus-20.3.0.tar.xz";
-        if !std::path::Path::new(&file).is_file() {
-            return println!("skipped: {file} is not at hand");
-        }
-        let args = ["-xJOf", &file, "--wildcards", "*/librbd::watch_notify::NotifyMessage/*"];
-        let mut rest = Bytes::from(std::process::Command::new("tar").args(args).output().unwrap().stdout);
+        let Some(samples) = corpus("20.3.0", "NotifyMessage") else { return };
         let mut supported = 0;
-        while !rest.is_empty() {
-            let bytes = rest.split_to(6 + u32::from_le_bytes(rest[2..6].try_into().unwrap()) as usize);
+        for bytes in samples {
             let message = Message::decode(bytes.clone()).unwrap();
             if message != Message::ForOwner {
                 assert_eq!(message.encode(), bytes);
@@ -255,6 +268,15 @@ mod tests {
             }
         }
         assert_eq!(supported, 7);
+    }
+
+    #[test]
+    fn responses_of_the_public_corpora_are_written_as_they_were_read() {
+        for release in ["16.2.0", "18.2.0", "20.3.0"] {
+            let Some(samples) = corpus(release, "ResponseMessage") else { continue };
+            assert_eq!(samples, [response(1)], "{release}");
+            assert_eq!(read_response(&samples[0]), Some(1), "{release}");
+        }
     }
 
     #[test]
