@@ -184,7 +184,9 @@ def play(a: Site, b: Site) -> None:
     step('without mirroring, only the last source has the images')
     for site in (a, b):
         site.stop()
-        assert 'rbd-mirror' not in site.clients.ceph('-s').text, 'a daemon that has ended is shown'
+        # The manager tells the monitors a moment later, but long before the daemon's reports would be overdue.
+        site.clients.wait(f'the daemon that has ended to be gone from the status of {site.name}',
+                          lambda s=site: 'rbd-mirror' not in s.clients.ceph('-s').text, 15)
         (peer,) = site.told('mirror', 'pool', 'info', POOL)['peers']
         site.rbd('mirror', 'pool', 'peer', 'remove', POOL, peer['uuid'])
         site.rbd('mirror', 'pool', 'disable', POOL)
