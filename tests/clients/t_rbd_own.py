@@ -560,7 +560,7 @@ def progress_has_a_bar_on_a_terminal_but_not_on_a_pipe(t: Context) -> None:
     first, *steps, last = on_a_terminal(images, *export).split('\r')
     percents = [int(re.findall(r'\d+', step)[0]) for step in steps]
     assert first == '' and len(steps) > 1 and percents == sorted(set(percents)), (first, steps)
-    for percent, step in zip(percents, steps):
+    for percent, step in zip(percents, steps, strict=True):
         assert step == f'Exporting image: {percent}% complete... [{"#" * (30 * percent // 100):-<30}]', step
     # Spaces erase the bar.
     assert last.rstrip(' \n') == done and last.endswith('\n') and len(last) > len(steps[-1]), repr(last)

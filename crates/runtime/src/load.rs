@@ -59,7 +59,11 @@ mod tests {
         let (mut cpu, done) = (CpuWatch::new(), AtomicBool::new(false));
         let is_busy = std::thread::scope(|threads| {
             for _ in 0..4 * std::thread::available_parallelism().unwrap().get() {
-                threads.spawn(|| while !done.load(Ordering::Relaxed) {});
+                threads.spawn(|| {
+                    while !done.load(Ordering::Relaxed) {
+                        std::hint::spin_loop();
+                    }
+                });
             }
             let mut spin = || {
                 let start = Instant::now();
