@@ -3,14 +3,15 @@
 //!     read_load CEPH.CONF POOL SECONDS CONNECTIONS IN_FLIGHT [PID]
 //!
 //! The cluster must be without keys. The pool is filled with objects first. Each connection has so many reads in flight,
-//! sends many of them at once, and only counts the bytes of the answers. With the PID of an OSD, its CPU time is shown.
+//! sends half of them at once, and has the kernel discard the answers. With the PID of an OSD, its CPU time is shown.
 
 #![allow(clippy::disallowed_methods, reason = "it has clocks and threads")]
+#![allow(unsafe_code, reason = "the standard library cannot discard what a socket has received")]
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::fd::AsRawFd as _;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -89,6 +90,7 @@ impl Connection {
         let Some(Action::Dial { link, addr }) = messenger.poll_action() else { bail!("osd.{osd} has no address") };
         let socket = TcpStream::connect(addr)?;
         socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         messenger.link_up(started.elapsed(), link);
         let mut connection = Self { messenger, conn, link, socket, started, buf: vec![0; 1 << 20], tid: 0 };
         while !matches!(connection.next_event()?.0, Event::Connected { .. }) {}
@@ -132,24 +134,41 @@ impl Connection {
         self.flush()
     }
 
-    /// Reads until a time; returns how many answers have arrived.
-    fn run(mut self, reads: &[MessageFrame], in_flight: usize, until: Instant) -> Result<u64> {
+    /// Reads once, and returns the size of the answer on the socket.
+    fn answer_len(&mut self, reads: &[MessageFrame]) -> Result<usize> {
         self.send(reads, 1)?;
-        let (Event::Message { message, .. }, answer) = self.next_event()? else { bail!("not an answer") };
+        let (Event::Message { message, .. }, len) = self.next_event()? else { bail!("not an answer") };
         ensure!(message.data.len() == OBJECT_BYTES, "an answer without its data: {message:?}");
-        let (mut unread, mut done) = (0, 0);
-        self.send(reads, in_flight)?;
-        while Instant::now() < until {
-            unread += self.receive()?;
-            let answers = unread / answer;
-            if answers >= in_flight / 2 {
-                unread %= answer;
-                done += answers as u64;
-                self.send(reads, answers)?;
-            }
-        }
-        Ok(done)
+        Ok(len)
     }
+
+    /// Waits for so many bytes, without copying them.
+    fn discard(&self, len: usize) -> Result<()> {
+        let flags = libc::MSG_TRUNC | libc::MSG_WAITALL;
+        // SAFETY: with `MSG_TRUNC`, a TCP socket writes nothing to the buffer.
+        let got = unsafe { libc::recv(self.socket.as_raw_fd(), std::ptr::null_mut(), len, flags) };
+        ensure!(usize::try_from(got) == Ok(len), "answers are missing or too short");
+        Ok(())
+    }
+}
+
+/// Reads until a time; returns how many answers have arrived.
+fn run(connections: &mut [Connection], reads: &[MessageFrame], in_flight: usize, until: Instant) -> Result<u64> {
+    let (mut answer_len, batch, mut done) = (0, in_flight.div_ceil(2), 0);
+    for connection in &mut *connections {
+        answer_len = connection.answer_len(reads)?;
+        connection.send(reads, in_flight)?;
+    }
+    while Instant::now() < until {
+        for connection in &mut *connections {
+            connection.discard(batch * answer_len)?;
+            connection.send(reads, batch)?;
+            done += batch as u64;
+        }
+    }
+    // This only fits if every answer had its data.
+    connections.iter().try_for_each(|connection| connection.discard(in_flight * answer_len))?;
+    Ok(done)
 }
 
 /// User and system time of a process.
@@ -172,22 +191,13 @@ fn main() -> Result<()> {
     fill(&*client, pool)?;
     let Reply::Map(map) = client.call(Request::LatestMap) else { bail!("no map") };
     let osd = map.osds().find(|osd| map.is_up(*osd)).context("no OSD is up")?;
-    let (reads, addrs): (Arc<[_]>, _) = (reads(&map, pool, osd).into(), map.addrs(osd));
+    let reads = reads(&map, pool, osd);
     ensure!(!reads.is_empty(), "osd.{osd} serves no object");
     let cpu_of = |pid: &str| cpu(pid).map(|time| time.as_secs_f64());
     let before = (cpu_of("self")?, pid.first().map(|pid| cpu_of(pid)).transpose()?);
-    let until = Instant::now() + Duration::from_secs(seconds);
-    let threads: Vec<_> = (0..connections)
-        .map(|n| {
-            let (reads, addrs) = (reads.clone(), addrs.clone());
-            let nonce = std::process::id() + (n << 22);
-            std::thread::spawn(move || Connection::open(nonce, osd, &addrs)?.run(&reads, in_flight, until))
-        })
-        .collect();
-    let mut done = 0;
-    for thread in threads {
-        done += thread.join().expect("a connection does not panic")?;
-    }
+    let open = |n: u32| Connection::open(std::process::id() + (n << 22), osd, &map.addrs(osd));
+    let mut connections = (0..connections).map(open).collect::<Result<Vec<_>>>()?;
+    let done = run(&mut connections, &reads, in_flight, Instant::now() + Duration::from_secs(seconds))?;
     let per_op = |before: f64, after: f64| (after - before) * 1e6 / done as f64;
     println!("{} reads/s, {:.1} µs of CPU for each here", done / seconds, per_op(before.0, cpu_of("self")?));
     if let (Some(pid), Some(before)) = (pid.first(), before.1) {
