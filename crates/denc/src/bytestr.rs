@@ -2,57 +2,69 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// Ceph's `std::string` for strings that clients choose: object names, keys, namespaces, attribute names. They need not
 /// be UTF-8. Clones share the bytes.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ByteStr(Arc<[u8]>);
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ByteStr(
+    /// `None` if and only if it is empty, as most keys and namespaces are. These then need no reference count, and are
+    /// compared without a call.
+    Option<Arc<[u8]>>,
+);
 
 impl ByteStr {
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        self.0.as_deref().unwrap_or_default()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 
+    #[inline]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.as_bytes().len()
     }
 
     /// The text for messages, with invalid UTF-8 replaced.
     pub fn to_string_lossy(&self) -> std::borrow::Cow<'_, str> {
-        String::from_utf8_lossy(&self.0)
+        String::from_utf8_lossy(self.as_bytes())
     }
 }
 
 impl From<&str> for ByteStr {
     fn from(s: &str) -> Self {
-        Self(s.as_bytes().into())
+        Self::from(s.as_bytes())
     }
 }
 
 impl From<String> for ByteStr {
     fn from(s: String) -> Self {
-        Self(s.into_bytes().into())
+        Self::from(s.as_bytes())
     }
 }
 
 impl From<&[u8]> for ByteStr {
+    #[inline]
     fn from(s: &[u8]) -> Self {
-        // Most keys and namespaces are empty; the default shares one empty slice.
-        if s.is_empty() {
-            return Self::default();
-        }
-        Self(s.into())
+        Self((!s.is_empty()).then(|| Arc::from(s)))
     }
 }
 
 impl From<Vec<u8>> for ByteStr {
     fn from(s: Vec<u8>) -> Self {
-        Self(s.into())
+        Self::from(s.as_slice())
+    }
+}
+
+/// As that of `[u8]`, which [`Borrow`] requires.
+impl Hash for ByteStr {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
     }
 }
 
@@ -70,14 +82,16 @@ impl PartialEq<&str> for ByteStr {
 
 /// For lookups with `&[u8]` in maps whose keys are `ByteStr`.
 impl Borrow<[u8]> for ByteStr {
+    #[inline]
     fn borrow(&self) -> &[u8] {
-        &self.0
+        self.as_bytes()
     }
 }
 
 impl AsRef<[u8]> for ByteStr {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
-        &self.0
+        self.as_bytes()
     }
 }
 
@@ -90,5 +104,31 @@ impl fmt::Display for ByteStr {
 impl fmt::Debug for ByteStr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.to_string_lossy())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+    use super::*;
+
+    #[test]
+    fn strings_are_ordered_and_hashed_as_their_bytes() {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let cases: [&[u8]; 4] = [b"", b"\0", b"a", b"ab"];
+        for a in cases {
+            assert_eq!(hasher.hash_one(ByteStr::from(a)), hasher.hash_one(a));
+            for b in cases {
+                assert_eq!(ByteStr::from(a).cmp(&ByteStr::from(b)), a.cmp(b));
+            }
+        }
+    }
+
+    #[test]
+    fn empty_strings_are_equal_however_they_were_made() {
+        for empty in [ByteStr::from(""), ByteStr::from(String::new()), ByteStr::from(Vec::<u8>::new())] {
+            assert_eq!(empty, ByteStr::default());
+        }
     }
 }
