@@ -35,6 +35,7 @@ pub struct Decoder {
 }
 
 impl Decoder {
+    #[inline]
     pub fn new(buf: Bytes) -> Self {
         let end = buf.len();
         Self { buf, pos: 0, end }
@@ -155,6 +156,7 @@ impl Decoder {
         self.buf.slice(at..self.end)
     }
 
+    #[inline]
     pub fn skip(&mut self, n: usize) -> Result<()> {
         self.advance(n).map(|_| ())
     }
@@ -182,6 +184,7 @@ impl Decoder {
     ///
     /// # Errors
     /// [`DecodeError::Count`] if the remaining bytes cannot contain that many.
+    #[inline]
     pub fn count(&mut self, min_size: usize) -> Result<usize> {
         let at = self.pos;
         let count = self.u32()?;

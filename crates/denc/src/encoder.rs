@@ -18,6 +18,7 @@ impl Encoder {
         Self::with_capacity(features, FIRST_CAPACITY)
     }
 
+    #[inline]
     pub fn with_capacity(features: u64, bytes: usize) -> Self {
         Self { buf: Vec::with_capacity(bytes), features }
     }
@@ -113,6 +114,7 @@ impl Encoder {
     }
 
     /// Bytes without a length.
+    #[inline]
     pub fn raw(&mut self, v: &[u8]) {
         self.buf.extend_from_slice(v);
     }
@@ -120,7 +122,10 @@ impl Encoder {
     /// A 32-bit length, then the bytes (Ceph: `bufferlist`, `std::string`).
     pub fn blob(&mut self, v: &[u8]) {
         self.u32(u32::try_from(v.len()).expect("no single field reaches 4 GiB"));
-        self.buf.extend_from_slice(v);
+        // Many are empty, and copying nothing would still be a call.
+        if !v.is_empty() {
+            self.buf.extend_from_slice(v);
+        }
     }
 
     pub fn string(&mut self, v: &str) {
@@ -142,8 +147,7 @@ impl Encoder {
 
     /// A versioned frame (Ceph: `ENCODE_START(v, compat, bl)` … `ENCODE_FINISH`).
     pub fn versioned(&mut self, version: u8, compat: u8, body: impl FnOnce(&mut Self)) {
-        self.u8(version);
-        self.u8(compat);
+        self.raw(&[version, compat]);
         self.with_length(body);
     }
 
@@ -156,6 +160,7 @@ impl Encoder {
     }
 
     /// Reserves space for a u32 that is set later, and returns its position.
+    #[inline]
     pub fn reserve_u32(&mut self) -> usize {
         let at = self.buf.len();
         self.buf.extend_from_slice(&[0; 4]);
@@ -163,6 +168,7 @@ impl Encoder {
     }
 
     /// Sets the value that [`Self::reserve_u32`] reserved.
+    #[inline]
     pub fn fill_u32(&mut self, at: usize, v: u32) {
         self.buf[at..at + 4].copy_from_slice(&v.to_le_bytes());
     }
