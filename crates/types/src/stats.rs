@@ -48,11 +48,47 @@ macro_rules! object_stat_sum {
             }
         }
 
-        framed! { ObjectStatSum, "object_stat_sum_t", 20, compat 14, min 17; ; $($since => $field;)* }
+        /// The encoded size of all fields. Each replicated write carries them, so they are encoded and decoded as one
+        /// block, with one bounds check.
+        const SUM_BYTES: usize = 0 $(+ size_of::<$ty>())*;
+
+        impl Encode for ObjectStatSum {
+            fn encode(&self, e: &mut Encoder) {
+                let mut block = [0u8; SUM_BYTES];
+                let mut rest = &mut block[..];
+                $(*next_field(&mut rest) = self.$field.to_le_bytes();)*
+                e.versioned(20, 14, |e| e.raw(&block));
+            }
+        }
+
+        impl Decode for ObjectStatSum {
+            const MIN_SIZE: usize = 6;
+            fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+                d.versioned("object_stat_sum_t", 20, |d, v| {
+                    if v < 17 {
+                        return Err(DecodeError::TooOld { what: "object_stat_sum_t", version: v });
+                    }
+                    // Older versions lack the last fields, which stay zero.
+                    let len = 0 $(+ usize::from(v >= $since) * size_of::<$ty>())*;
+                    let mut block = [0u8; SUM_BYTES];
+                    block[..len].copy_from_slice(d.slice(len)?);
+                    let mut rest = &mut block[..];
+                    Ok(Self { $($field: <$ty>::from_le_bytes(*next_field(&mut rest)),)* })
+                })
+            }
+        }
     };
 }
 
-// Each field with the version that added it.
+/// Splits off the first `N` bytes.
+#[inline]
+fn next_field<'a, const N: usize>(rest: &mut &'a mut [u8]) -> &'a mut [u8; N] {
+    let (field, after) = std::mem::take(rest).split_first_chunk_mut::<N>().expect("the block has space for all fields");
+    *rest = after;
+    field
+}
+
+// Each field with the version that added it, in the order of the encoding.
 object_stat_sum! {
     17 => num_bytes: i64,
     17 => num_objects: i64,
@@ -353,5 +389,25 @@ impl PoolStat {
         self.ondisk_log_size = self.ondisk_log_size.wrapping_add(other.ondisk_log_size);
         self.up += other.up;
         self.acting += other.acting;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_of_an_older_version_lacks_the_last_fields() {
+        let old = ObjectStatSum { num_bytes: -1, num_evict_mode_full: 2, num_omap_keys: 3, ..ObjectStatSum::default() };
+        let new = ObjectStatSum { num_objects_repaired: 4, ..old.clone() };
+        let bytes = denc::to_bytes(&new, 0);
+        let decode = |version: u8, missing: usize| {
+            let mut e = Encoder::new(0);
+            e.versioned(version, 14, |e| e.raw(&bytes[6..bytes.len() - missing]));
+            denc::from_bytes::<ObjectStatSum>(e.finish())
+        };
+        assert_eq!(decode(20, 0), Ok(new));
+        assert_eq!(decode(19, 8), Ok(old));
+        assert!(matches!(decode(20, 8), Err(DecodeError::Short { .. })));
     }
 }
