@@ -3,7 +3,7 @@
 use crc_fast::{CrcAlgorithm, Digest};
 
 pub fn crc32c(data: &[u8]) -> u32 {
-    crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, data) as u32
+    crc_fast::crc32_iscsi(data)
 }
 
 /// The checksum of the parts' concatenation.
