@@ -354,6 +354,16 @@ impl FrameReader {
         bytes
     }
 
+    /// A copy, which is cheaper than a share of the buffer.
+    fn take_preamble(&mut self) -> Option<[u8; PREAMBLE]> {
+        let raw = *self.buf.first_chunk::<PREAMBLE>()?;
+        self.buf.advance(PREAMBLE);
+        if let Some(record) = &mut self.record {
+            record.extend_from_slice(&raw);
+        }
+        Some(raw)
+    }
+
     /// The next complete frame. Frames that the sender aborted are skipped.
     ///
     /// # Errors
@@ -366,7 +376,7 @@ impl FrameReader {
             let preamble = match self.preamble {
                 Some(p) => p,
                 None => {
-                    let Some(raw) = self.take_raw(PREAMBLE) else { return Ok(None) };
+                    let Some(raw) = self.take_preamble() else { return Ok(None) };
                     *self.preamble.insert(Preamble::parse(&raw, &self.limits)?)
                 }
             };
@@ -415,16 +425,15 @@ fn check(tag: Tag, index: usize, segment: &[u8], crc: &[u8]) -> Result<(), Proto
 }
 
 fn open_rev1(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolError> {
-    let mut segments: [Bytes; SEGMENTS] = Default::default();
-    if p.len[0] > 0 {
-        segments[0] = body.split_to(p.len[0] as usize);
-        check(p.tag, 0, &segments[0], &body.split_to(4))?;
+    let head = body.split_to(p.len[0] as usize);
+    if !head.is_empty() {
+        check(p.tag, 0, &head, &body[..4])?;
+        body.advance(4);
     }
+    let mut segment = |index: usize| body.split_to(p.len[index] as usize);
+    let segments = [head, segment(1), segment(2), segment(3)];
     if p.count == 1 {
         return Ok(Some(Frame { tag: p.tag, segments }));
-    }
-    for (segment, len) in segments.iter_mut().zip(p.len).skip(1) {
-        *segment = body.split_to(len as usize);
     }
     match body[0] & 0x0f {
         LATE_COMPLETE => {}
