@@ -127,11 +127,9 @@ impl Osd {
                 self.deferred.push(conn, msg, arrived);
                 return self.deferred.retry_soon();
             }
-            // Taken out during the call, so that the PG can borrow the session. PGs do not use `conns`.
-            let Some(c) = self.conns.remove(&conn) else { return };
+            let Some(session) = self.conns.get(&conn).map(|c| c.session.clone()) else { return };
             self.note_fullness(cx);
-            self.with_pg(cx, id, |pg, env| pg.client_message_since(env, conn, &c.session, msg, arrived));
-            self.conns.insert(conn, c);
+            self.with_pg(cx, id, |pg, env| pg.client_message_since(env, conn, &session, msg, arrived));
             return;
         }
         let Some(maps) = &self.maps else { return };
@@ -175,14 +173,16 @@ impl Osd {
             self.request_epoch(cx, needs);
             return self.deferred.push(conn, msg, cx.now);
         }
-        let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
-        if !map.is_up(from) || map.cluster_addrs(from) != c.peer().addrs || self.state != State::Active {
+        let Some(map) = self.maps.as_ref().map(|maps| maps.current()) else { return };
+        let is_current = map.is_up(from) && map.osd(from).is_some_and(|o| o.addrs.cluster == c.peer().addrs);
+        if !is_current || self.state != State::Active {
             // The sender is an instance that has ended or that our map does not show yet. A live one resends when the
             // map changes.
             return;
         }
         self.share_map(cx, conn, needs);
         if !self.pgs.contains_key(&id) {
+            let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
             match pg::stray_message(&mut self.env(cx, &map), from, &msg) {
                 Stray::Create => self.create_pg_for_peer(cx, id, &msg),
                 Stray::Reply(reply) => return self.send_osd(cx, from, *reply, None),
