@@ -1,5 +1,6 @@
 //! The state of a session that survives its sockets: policy, sequence numbers, and messages that may have to be resent.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -115,17 +116,17 @@ impl SendQueue {
     }
 
     /// The next message to send, with its number. A lossy session does not keep it.
-    pub fn next(&mut self, lossy: bool) -> Option<(u64, MessageFrame)> {
+    pub fn next(&mut self, lossy: bool) -> Option<(u64, Cow<'_, MessageFrame>)> {
         if lossy {
             debug_assert_eq!(self.on_link, 0);
             let message = self.messages.pop_front()?;
             self.acked += 1;
-            return Some((self.acked, message));
+            return Some((self.acked, Cow::Owned(message)));
         }
-        let message = self.messages.get(self.on_link)?.clone();
+        let message = self.messages.get(self.on_link)?;
         self.on_link += 1;
         self.sent = self.sent.max(self.on_link);
-        Some((self.acked + self.on_link as u64, message))
+        Some((self.acked + self.on_link as u64, Cow::Borrowed(message)))
     }
 
     /// Whether the peer has yet to acknowledge a message that was sent over the current link.
@@ -260,14 +261,14 @@ pub(crate) fn dial_addr(addrs: &EntityAddrVec) -> EntityAddr {
 mod tests {
     use super::*;
 
-    fn m(tid: u64) -> MessageFrame {
-        MessageFrame { tid, ..Default::default() }
+    fn m(tid: u64) -> Cow<'static, MessageFrame> {
+        Cow::Owned(MessageFrame { tid, ..Default::default() })
     }
 
     #[test]
     fn a_lossless_queue_resends_unacknowledged_messages_with_the_same_numbers() {
         let mut q = SendQueue::default();
-        (1..=4).for_each(|tid| q.push(m(tid)));
+        (1..=4).for_each(|tid| q.push(m(tid).into_owned()));
         assert_eq!(q.next(false), Some((1, m(1))));
         assert_eq!(q.next(false), Some((2, m(2))));
         assert_eq!(q.next(false), Some((3, m(3))));
@@ -282,7 +283,7 @@ mod tests {
     #[test]
     fn an_acknowledgement_of_unsent_messages_is_ignored() {
         let mut q = SendQueue::default();
-        (1..=3).for_each(|tid| q.push(m(tid)));
+        (1..=3).for_each(|tid| q.push(m(tid).into_owned()));
         q.next(false);
         q.ack(u64::MAX);
         assert_eq!(q.next(false), Some((2, m(2))));

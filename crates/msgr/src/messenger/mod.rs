@@ -609,8 +609,12 @@ impl Messenger {
         let Some(link) = session.link else { return };
         let Some(connection) = self.links.get_mut(&link).and_then(|l| l.connection.as_mut()) else { return };
         let awaited_ack = session.queue.awaits_ack();
+        let mut has_sent = false;
         while let Some((seq, message)) = session.queue.next(session.policy.lossy) {
             connection.send_message(&message, seq, session.in_seq);
+            has_sent = true;
+        }
+        if has_sent {
             session.clear_acks();
         }
         if !awaited_ack && session.queue.awaits_ack() {
