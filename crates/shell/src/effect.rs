@@ -71,8 +71,9 @@ pub enum Effect {
     Sent {
         via: Endpoint,
         peer: Option<SocketAddr>,
-        msg: Message,
-        frame: MessageFrame,
+        /// Boxed, because all effects would otherwise be twice as large.
+        msg: Box<Message>,
+        frame: Box<MessageFrame>,
     },
 }
 

@@ -596,7 +596,7 @@ impl<N: Node> Shell<N> {
     fn report_send(&mut self, address: usize, conn: ConnId, msg: Message, frame: MessageFrame) {
         let Transport { endpoint, messenger } = &self.transports[address];
         let peer = messenger.link_of(ConnKey(conn.0)).map(|(_, peer)| peer);
-        self.effects.push_back(Effect::Sent { via: *endpoint, peer, msg, frame });
+        self.effects.push_back(Effect::Sent { via: *endpoint, peer, msg: Box::new(msg), frame: Box::new(frame) });
     }
 
     fn address_of(&self, via: Endpoint) -> Option<usize> {
