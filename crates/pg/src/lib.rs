@@ -26,6 +26,7 @@ mod active;
 mod backfill;
 mod backoff;
 mod bad_copies;
+mod block_deque;
 mod check;
 mod choose;
 mod client;

@@ -9,11 +9,13 @@
 //! - `changed` and `changed_dups` name what the store does not know yet: [`PgLog::take_changes`]
 //!   turns them into keys to set and keys to remove.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use denc::ByteStr;
 use foldhash::HashMap;
 use types::{EVersion, HObject, LogDup, LogEntry, OpReturn, OsdReqId, PgLogData, Version};
+
+use crate::block_deque::BlockDeque;
 
 /// What the log remembers of a request that was carried out.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,8 +37,8 @@ fn dup_id(d: &LogDup) -> DupId {
 pub struct PgLog {
     pub head: EVersion,
     pub tail: EVersion,
-    entries: VecDeque<LogEntry>,
-    dups: VecDeque<LogDup>,
+    entries: BlockDeque<LogEntry>,
+    dups: BlockDeque<LogDup>,
     // Never iterated.
     requests: HashMap<OsdReqId, EVersion>,
     /// How many entries are about objects of this hash: whether there is any has to be known at once.
@@ -75,23 +77,22 @@ impl PgLog {
     }
 
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &LogEntry> + ExactSizeIterator {
-        self.entries.iter()
+        self.entries.range(0..self.entries.len())
     }
 
     /// The entries later than `v`.
     pub fn after(&self, v: EVersion) -> impl DoubleEndedIterator<Item = &LogEntry> + ExactSizeIterator {
         let at = self.entries.partition_point(|e| e.version <= v);
-        self.entries.range(at..)
+        self.entries.range(at..self.entries.len())
     }
 
     pub fn find(&self, v: EVersion) -> Option<&LogEntry> {
-        // Versions count up by one but for gaps that errors and divergence leave.
-        let guess = v.version.checked_sub(self.entries.front()?.version.version)?;
-        if let Some(e) = usize::try_from(guess).ok().and_then(|at| self.entries.get(at)).filter(|e| e.version == v) {
-            return Some(e);
-        }
-        let at = self.entries.binary_search_by(|e| e.version.cmp(&v)).ok()?;
-        self.entries.get(at)
+        // Versions count up by one but for gaps that errors and divergence leave. Counting from the newest entry avoids
+        // a cache miss.
+        let age = self.entries.back()?.version.version.checked_sub(v.version);
+        let at = age.and_then(|age| (self.entries.len() - 1).checked_sub(usize::try_from(age).ok()?));
+        let guess = at.and_then(|at| self.entries.get(at)).filter(|e| e.version == v);
+        guess.or_else(|| self.entries.search(v, |e| e.version))
     }
 
     /// The newest entry about an object.
@@ -130,8 +131,7 @@ impl PgLog {
             let user_version = e.rare().extra_reqids[at].1;
             return Some(Recorded { version: e.version, user_version, return_code, op_returns: Vec::new() });
         }
-        let at = self.dups.binary_search_by_key(&(version, *reqid), dup_id).ok()?;
-        let d = &self.dups[at];
+        let d = self.dups.search((version, *reqid), dup_id)?;
         Some(Recorded {
             version: d.version,
             user_version: d.user_version,
@@ -147,18 +147,15 @@ impl PgLog {
         self.changed.push(entry.version);
         self.index(&entry);
         entry.clean_regions.clean_offsets.shrink_to_fit();
-        if self.entries.len() == self.entries.capacity() {
-            // Not twice as many: logs are what most of an OSD's memory holds, and have a greatest length.
-            self.entries.reserve_exact(self.entries.len() / 8 + 16);
-        }
         self.entries.push_back(entry);
     }
 
     /// Takes off the entries later than `head`, oldest first (Ceph: `rewind_from_head`).
     pub fn rewind(&mut self, head: EVersion) -> Vec<LogEntry> {
         assert!(head >= self.tail, "rewind to {head}, but the tail is {}", self.tail);
-        let at = self.entries.partition_point(|e| e.version <= head);
-        let divergent: Vec<LogEntry> = self.entries.drain(at..).collect();
+        let mut divergent: Vec<LogEntry> =
+            std::iter::from_fn(|| self.entries.pop_back_if(|e| e.version > head)).collect();
+        divergent.reverse();
         for e in &divergent {
             self.changed.push(e.version);
             self.unindex_hash(e);
@@ -185,31 +182,29 @@ impl PgLog {
     /// last `dups_tracked` writes (Ceph: `IndexedLog::trim`).
     pub fn trim(&mut self, to: EVersion, dups_tracked: usize) {
         let oldest_dup = self.head.version.saturating_sub(dups_tracked as u64);
-        while self.entries.front().is_some_and(|e| e.version <= to) {
-            let e = self.entries.pop_front().expect("there is a front");
+        while let Some(e) = self.entries.pop_front_if(|e| e.version <= to) {
             self.changed.push(e.version);
             self.unindex_hash(&e);
             if e.version.version < oldest_dup || !e.reqid_is_indexed() {
                 self.unindex_requests(&e);
             } else {
                 for (id, _) in &e.rare().extra_reqids {
-                    if self.requests.get(id) == Some(&e.version) {
-                        self.requests.remove(id);
-                    }
+                    self.unindex_request(id, e.version);
                 }
                 self.changed_dups.push((e.version, e.reqid));
                 self.dups.push_back(LogDup::from(&e));
             }
         }
-        while self.dups.front().is_some_and(|d| d.version.version < oldest_dup) {
-            self.pop_dup_front();
+        while let Some(d) = self.dups.pop_front_if(|d| d.version.version < oldest_dup) {
+            self.changed_dups.push(dup_id(&d));
+            self.unindex_request(&d.reqid, d.version);
         }
         self.tail = self.tail.max(to);
     }
 
     /// Takes over request ids from another copy's dups (Ceph: `merge_log_dups`).
     pub fn merge_dups(&mut self, theirs: &[LogDup]) {
-        let mut all: Vec<LogDup> = self.dups.drain(..).collect();
+        let mut all = self.dups.take_all();
         for d in theirs {
             if d.version <= self.tail
                 && let Err(at) = all.binary_search_by_key(&dup_id(d), dup_id)
@@ -260,7 +255,7 @@ impl PgLog {
         let skipped = self.entries.len().saturating_sub(max);
         let since = skipped.checked_sub(1).and_then(|at| self.entries.get(at)).map_or(self.tail, |e| e.version);
         let mut data = self.copy_after(since);
-        data.dups.extend(self.entries.range(..skipped).filter(|e| e.reqid_is_indexed()).map(LogDup::from));
+        data.dups.extend(self.entries.range(0..skipped).filter(|e| e.reqid_is_indexed()).map(LogDup::from));
         data
     }
 
@@ -280,9 +275,9 @@ impl PgLog {
             }
         }
         for id in changed_dups {
-            match self.dups.binary_search_by_key(&id, dup_id) {
-                Ok(at) => changes.set_dups.push(&self.dups[at]),
-                Err(_) => changes.remove.push(dup_key(id)),
+            match self.dups.search(id, dup_id) {
+                Some(d) => changes.set_dups.push(d),
+                None => changes.remove.push(dup_key(id)),
             }
         }
         changes
@@ -292,12 +287,12 @@ impl PgLog {
     /// from now on. A dup does not say which object it was about, so both get all of them
     /// (Ceph: `pg_log_t::split_out_child`).
     pub fn split_off(&mut self, belongs: impl Fn(&HObject) -> bool) -> Self {
-        let (theirs, ours): (Vec<_>, Vec<_>) = self.entries.drain(..).partition(|e| belongs(&e.soid));
+        let (theirs, ours): (Vec<_>, Vec<_>) = self.entries.take_all().into_iter().partition(|e| belongs(&e.soid));
         let dups: Vec<LogDup> = self.dups.iter().cloned().collect();
         let mut child = Self::new(self.tail, self.head, theirs, dups);
         child.changed = child.entries.iter().map(|e| e.version).collect();
         child.changed_dups = child.dups.iter().map(dup_id).collect();
-        for e in &child.entries {
+        for e in child.entries.iter() {
             self.changed.push(e.version);
             self.unindex_requests(e);
             self.unindex_hash(e);
@@ -320,7 +315,7 @@ impl PgLog {
         let mut by_request: BTreeMap<OsdReqId, LogDup> = BTreeMap::new();
         for mut log in std::iter::once(std::mem::take(self)).chain(others) {
             log.trim(log.head, dups_tracked);
-            for mut dup in log.dups {
+            for mut dup in log.dups.take_all() {
                 let age = log.head.version.saturating_sub(dup.version.version);
                 dup.version.version = head.version.saturating_sub(age);
                 let known = by_request.entry(dup.reqid).or_insert_with(|| dup.clone());
@@ -360,24 +355,19 @@ impl PgLog {
 
     fn unindex_requests(&mut self, e: &LogEntry) {
         for id in std::iter::once(&e.reqid).chain(e.rare().extra_reqids.iter().map(|(id, _)| id)) {
-            if self.requests.get(id) == Some(&e.version) {
-                self.requests.remove(id);
-            }
+            self.unindex_request(id, e.version);
         }
     }
 
-    fn pop_dup_front(&mut self) {
-        if let Some(d) = self.dups.pop_front() {
-            self.changed_dups.push(dup_id(&d));
-            if self.requests.get(&d.reqid) == Some(&d.version) {
-                self.requests.remove(&d.reqid);
-            }
+    /// Forgets a request, unless it is known by another version.
+    fn unindex_request(&mut self, id: &OsdReqId, version: EVersion) {
+        if self.requests.get(id) == Some(&version) {
+            self.requests.remove(id);
         }
     }
 
     fn drop_overlapping_dups(&mut self) {
-        while self.dups.back().is_some_and(|d| d.version > self.tail) {
-            let d = self.dups.pop_back().expect("there is a back");
+        while let Some(d) = self.dups.pop_back_if(|d| d.version > self.tail) {
             self.changed_dups.push(dup_id(&d));
             if self.find(d.version).is_none() {
                 self.requests.remove(&d.reqid);
@@ -431,9 +421,17 @@ mod tests {
     }
 
     #[test]
-    fn a_log_takes_little_more_memory_than_its_entries_need() {
-        let log = log(1..=10_000);
-        assert!(log.entries.capacity() <= 11_300, "{} places", log.entries.capacity());
+    fn entries_are_found_on_both_sides_of_a_gap() {
+        let mut l = log(1..=100);
+        (150..=200).for_each(|v| l.append(entry(v)));
+        l.trim(EVersion::new(1, 10), 100);
+        let found = (0..300).filter_map(|v| l.find(EVersion::new(1, v))).map(|e| e.version.version);
+        assert!(found.eq((11..=100).chain(150..=200)));
+        assert_eq!(l.find(EVersion::new(2, 200)), None);
+    }
+
+    #[test]
+    fn an_entry_is_small() {
         assert!(size_of::<LogEntry>() <= 240, "{} bytes an entry", size_of::<LogEntry>());
     }
 
