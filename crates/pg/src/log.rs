@@ -4,12 +4,15 @@
 //! - Entries are in strictly rising order of version; all are in `(tail, head]`. After a split the
 //!   last one may be older than `head`: the newest writes may have been the other PG's.
 //! - Dups are in order of version and request: after a merge two writes may have one version.
+//! - The indexes `requests` and `hashes` are built when they are first needed, and kept up to date from then on.
+//!   A replica seldom needs either, and each costs a cache miss for every write.
 //! - `requests` names every request id of the entries and of the dups (what remains of trimmed entries,
 //!   so that an old resend is still recognised).
 //! - `changed` and `changed_dups` name what the store does not know yet: [`PgLog::take_changes`]
 //!   turns them into keys to set and keys to remove.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use denc::ByteStr;
 use foldhash::HashMap;
@@ -33,6 +36,9 @@ fn dup_id(d: &LogDup) -> DupId {
     (d.version, d.reqid)
 }
 
+/// The version of the entry or dup that records each request.
+type Requests = HashMap<OsdReqId, EVersion>;
+
 #[derive(Debug, Clone, Default)]
 pub struct PgLog {
     pub head: EVersion,
@@ -40,9 +46,9 @@ pub struct PgLog {
     entries: BlockDeque<LogEntry>,
     dups: BlockDeque<LogDup>,
     // Never iterated.
-    requests: HashMap<OsdReqId, EVersion>,
+    requests: OnceLock<Requests>,
     /// How many entries are about objects of this hash: whether there is any has to be known at once.
-    hashes: HashMap<u32, u32>,
+    hashes: OnceLock<HashMap<u32, u32>>,
     changed: Vec<EVersion>,
     changed_dups: Vec<DupId>,
 }
@@ -59,16 +65,7 @@ impl PgLog {
     /// A log as it was stored or sent.
     pub fn new(tail: EVersion, head: EVersion, entries: Vec<LogEntry>, mut dups: Vec<LogDup>) -> Self {
         dups.sort_by_key(dup_id);
-        let mut log = Self { head, tail, ..Self::default() };
-        for dup in dups {
-            log.requests.insert(dup.reqid, dup.version);
-            log.dups.push_back(dup);
-        }
-        for entry in entries {
-            log.index(&entry);
-            log.entries.push_back(entry);
-        }
-        log
+        Self { head, tail, entries: entries.into(), dups: dups.into(), ..Self::default() }
     }
 
     /// How many entries it holds.
@@ -97,7 +94,7 @@ impl PgLog {
 
     /// The newest entry about an object.
     pub fn newest(&self, soid: &HObject) -> Option<&LogEntry> {
-        self.hashes.get(&soid.hash)?;
+        self.hashes().get(&soid.hash)?;
         self.entries.iter().rev().find(|e| e.soid == *soid && !e.is_error())
     }
 
@@ -114,7 +111,7 @@ impl PgLog {
 
     /// What was recorded of a request, if the log or the dups still hold it.
     pub fn request(&self, reqid: &OsdReqId) -> Option<Recorded> {
-        let version = *self.requests.get(reqid)?;
+        let version = *self.requests().get(reqid)?;
         if let Some(e) = self.find(version) {
             if e.reqid == *reqid {
                 return Some(Recorded {
@@ -145,7 +142,10 @@ impl PgLog {
         assert!(entry.version > self.head, "{} after {}", entry.version, self.head);
         self.head = entry.version;
         self.changed.push(entry.version);
-        self.index(&entry);
+        self.index_hash(&entry);
+        if let Some(requests) = self.requests.get_mut() {
+            index_requests(requests, &self.entries, &entry);
+        }
         entry.clean_regions.clean_offsets.shrink_to_fit();
         self.entries.push_back(entry);
     }
@@ -170,8 +170,8 @@ impl PgLog {
     pub fn extend_tail(&mut self, tail: EVersion, older: Vec<LogEntry>) {
         for e in older.into_iter().rev() {
             self.changed.push(e.version);
-            self.requests.entry(e.reqid).or_insert(e.version);
-            *self.hashes.entry(e.soid.hash).or_default() += 1;
+            self.index_older_request(e.reqid, e.version);
+            self.index_hash(&e);
             self.entries.push_front(e);
         }
         self.tail = tail;
@@ -210,7 +210,7 @@ impl PgLog {
                 && let Err(at) = all.binary_search_by_key(&dup_id(d), dup_id)
             {
                 self.changed_dups.push(dup_id(d));
-                self.requests.entry(d.reqid).or_insert(d.version);
+                self.index_older_request(d.reqid, d.version);
                 all.insert(at, d.clone());
             }
         }
@@ -330,26 +330,46 @@ impl PgLog {
         self.changed_dups.extend(self.dups.iter().map(dup_id));
     }
 
-    fn index(&mut self, e: &LogEntry) {
-        *self.hashes.entry(e.soid.hash).or_default() += 1;
-        if e.reqid_is_indexed() {
-            self.requests.insert(e.reqid, e.version);
-        }
-        for (id, _) in &e.rare().extra_reqids {
-            // If the source is in this PG as well, the request's own entry says more, and remains as a dup.
-            let is_own = |v: &EVersion| self.find(*v).is_none_or(|known| known.reqid == *id);
-            if !self.requests.get(id).is_some_and(is_own) {
-                self.requests.insert(*id, e.version);
+    fn hashes(&self) -> &HashMap<u32, u32> {
+        self.hashes.get_or_init(|| {
+            let mut hashes: HashMap<u32, u32> = HashMap::default();
+            for e in self.entries.iter() {
+                *hashes.entry(e.soid.hash).or_default() += 1;
             }
+            hashes
+        })
+    }
+
+    fn index_hash(&mut self, e: &LogEntry) {
+        if let Some(hashes) = self.hashes.get_mut() {
+            *hashes.entry(e.soid.hash).or_default() += 1;
         }
     }
 
     fn unindex_hash(&mut self, e: &LogEntry) {
-        if let Some(count) = self.hashes.get_mut(&e.soid.hash) {
+        let Some(hashes) = self.hashes.get_mut() else { return };
+        if let Some(count) = hashes.get_mut(&e.soid.hash) {
             *count -= 1;
             if *count == 0 {
-                self.hashes.remove(&e.soid.hash);
+                hashes.remove(&e.soid.hash);
             }
+        }
+    }
+
+    fn requests(&self) -> &Requests {
+        self.requests.get_or_init(|| {
+            let mut requests: Requests = self.dups.iter().map(|d| (d.reqid, d.version)).collect();
+            for e in self.entries.iter() {
+                index_requests(&mut requests, &self.entries, e);
+            }
+            requests
+        })
+    }
+
+    /// Adds a request, unless it is known already.
+    fn index_older_request(&mut self, id: OsdReqId, version: EVersion) {
+        if let Some(requests) = self.requests.get_mut() {
+            requests.entry(id).or_insert(version);
         }
     }
 
@@ -361,17 +381,35 @@ impl PgLog {
 
     /// Forgets a request, unless it is known by another version.
     fn unindex_request(&mut self, id: &OsdReqId, version: EVersion) {
-        if self.requests.get(id) == Some(&version) {
-            self.requests.remove(id);
+        if let Some(requests) = self.requests.get_mut()
+            && requests.get(id) == Some(&version)
+        {
+            requests.remove(id);
         }
     }
 
     fn drop_overlapping_dups(&mut self) {
         while let Some(d) = self.dups.pop_back_if(|d| d.version > self.tail) {
             self.changed_dups.push(dup_id(&d));
-            if self.find(d.version).is_none() {
-                self.requests.remove(&d.reqid);
+            if self.find(d.version).is_none()
+                && let Some(requests) = self.requests.get_mut()
+            {
+                requests.remove(&d.reqid);
             }
+        }
+    }
+}
+
+/// Adds the requests of an entry that is newer than all that are indexed.
+fn index_requests(requests: &mut Requests, entries: &BlockDeque<LogEntry>, e: &LogEntry) {
+    if e.reqid_is_indexed() {
+        requests.insert(e.reqid, e.version);
+    }
+    for (id, _) in &e.rare().extra_reqids {
+        // If the source is in this PG as well, the request's own entry says more, and remains as a dup.
+        let is_own = |v: &EVersion| entries.search(*v, |known| known.version).is_none_or(|known| known.reqid == *id);
+        if !requests.get(id).is_some_and(is_own) {
+            requests.insert(*id, e.version);
         }
     }
 }
@@ -500,6 +538,22 @@ mod tests {
 
     fn about(version: u64, hash: u32) -> LogEntry {
         LogEntry { soid: HObject { hash, ..HObject::default() }, ..entry(version) }
+    }
+
+    #[test]
+    fn indexes_that_are_built_late_are_like_those_that_were_kept_up_to_date() {
+        let (mut early, mut late) = (log(1..=1), log(1..=1));
+        assert_eq!((early.requests().len(), early.hashes().len()), (1, 1));
+        for l in [&mut early, &mut late] {
+            (2..=100).for_each(|v| l.append(about(v, v as u32 / 3)));
+            l.trim(EVersion::new(1, 60), 70);
+            l.rewind(EVersion::new(1, 90));
+            l.extend_tail(EVersion::new(1, 50), (51..=60).map(|v| about(v, v as u32 / 3)).collect());
+            l.merge_dups(&[LogDup::from(&entry(20))]);
+            l.split_off(|o| o.hash == 25);
+        }
+        assert!(late.requests.get().is_none() && late.hashes.get().is_none());
+        assert_eq!((late.requests(), late.hashes()), (early.requests(), early.hashes()));
     }
 
     #[test]
