@@ -182,7 +182,10 @@ impl PgLog {
     /// last `dups_tracked` writes (Ceph: `IndexedLog::trim`).
     pub fn trim(&mut self, to: EVersion, dups_tracked: usize) {
         let oldest_dup = self.head.version.saturating_sub(dups_tracked as u64);
-        while let Some(e) = self.entries.pop_front_if(|e| e.version <= to) {
+        // Most writes trim nothing, and a look at the oldest entry would be a cache miss.
+        while to > self.tail
+            && let Some(e) = self.entries.pop_front_if(|e| e.version <= to)
+        {
             self.changed.push(e.version);
             self.unindex_hash(&e);
             if e.version.version < oldest_dup || !e.reqid_is_indexed() {
