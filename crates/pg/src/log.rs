@@ -12,6 +12,7 @@
 //!   turns them into keys to set and keys to remove.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::sync::OnceLock;
 
 use denc::ByteStr;
@@ -419,10 +420,14 @@ fn index_requests(requests: &mut Requests, entries: &BlockDeque<LogEntry>, e: &L
 
 /// Where an entry is kept in the pgmeta object (Ceph: `eversion_t::get_key_name`).
 pub fn entry_key(v: EVersion) -> ByteStr {
-    let mut key = [b'.'; 31];
-    put_digits(&mut key[..10], v.epoch.into());
-    put_digits(&mut key[11..], v.version);
-    key.as_slice().into()
+    version_digits(v).as_slice().into()
+}
+
+fn version_digits(v: EVersion) -> [u8; 31] {
+    let mut digits = [b'.'; 31];
+    put_digits(&mut digits[..10], v.epoch.into());
+    put_digits(&mut digits[11..], v.version);
+    digits
 }
 
 /// Every write makes such a key: with `format!`, that took a hundredth of an OSD's time.
@@ -436,7 +441,11 @@ fn put_digits(digits: &mut [u8], mut number: u64) {
 /// Where a dup is kept (Ceph: `pg_log_dup_t::get_key_name`, which has no request and loses a dup when the
 /// merge of two PGs brings two of one version).
 pub fn dup_key((v, reqid): DupId) -> ByteStr {
-    format!("dup_{:010}.{:020}/{reqid}", v.epoch, v.version).into()
+    let mut key: Vec<u8> = Vec::with_capacity(96);
+    key.extend_from_slice(b"dup_");
+    key.extend_from_slice(&version_digits(v));
+    write!(key, "/{reqid}").expect("a vector takes any bytes");
+    key.into()
 }
 
 #[cfg(test)]
