@@ -225,6 +225,10 @@ impl PgCopy {
         let mut dirty = std::mem::take(&mut self.dirty);
         // The small record has no place for the log's tail.
         dirty.info |= self.info.log_tail != self.log.tail;
+        // Every call ends here, and most have nothing left to write.
+        if dirty == Dirty::default() && !self.log.has_changes() && !self.missing.has_changes() {
+            return;
+        }
         dirty.info |= dirty.fast && !persist::fits_fast_info(&self.written_sum, &self.info.stats.stats.sum);
         if dirty.info || dirty.big {
             self.written_sum.clone_from(&self.info.stats.stats.sum);

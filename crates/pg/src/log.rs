@@ -263,6 +263,11 @@ impl PgLog {
         data
     }
 
+    /// Whether the store has to be told anything.
+    pub fn has_changes(&self) -> bool {
+        !self.changed.is_empty() || !self.changed_dups.is_empty()
+    }
+
     /// What the store has to be told, and forgets it.
     pub fn take_changes(&mut self) -> LogChanges<'_> {
         let mut changed = std::mem::take(&mut self.changed);

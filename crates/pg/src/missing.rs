@@ -128,6 +128,11 @@ impl Missing {
         }
     }
 
+    /// Whether the store has to be told anything.
+    pub fn has_changes(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
     /// Changes that have to be stored: items to set and objects to remove.
     pub fn take_changes(&mut self) -> (Vec<(&HObject, &MissingItem)>, Vec<HObject>) {
         let mut set = Vec::new();
