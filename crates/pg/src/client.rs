@@ -8,11 +8,12 @@
 //! All lists have that order ([`OpQueue`]), and no op passes one on its object that waits. Only ops that may use the last
 //! space on a disk do not wait behind those that may not.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 use messages::{BackoffOp, Body, MOSDOp, MOSDOpReply, Message};
 use node::{ConnId, Level, Now, Peer};
 use types::errno::{EIO, ENOSPC, ESHUTDOWN};
