@@ -182,7 +182,7 @@ impl Decode for IntervalSet {
     const MIN_SIZE: usize = 4;
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         let n = d.count(16)?;
-        let mut raw = Vec::with_capacity(n);
+        let mut raw: Vec<(u64, u64)> = Vec::with_capacity(n);
         for _ in 0..n {
             let (start, len) = (d.u64()?, d.u64()?);
             if start.checked_add(len).is_none() {
@@ -190,7 +190,11 @@ impl Decode for IntervalSet {
             }
             raw.push((start, len));
         }
-        // Valid encodings are sorted, so that each insertion appends.
+        let are_apart = raw.windows(2).all(|pair| pair[0].0 + pair[0].1 < pair[1].0);
+        if are_apart && raw.iter().all(|(_, len)| *len > 0) {
+            return Ok(Self(raw));
+        }
+        // Sorted, so that each insertion appends.
         raw.sort_unstable();
         Ok(raw.into_iter().collect())
     }
@@ -255,6 +259,8 @@ mod tests {
     fn intervals_out_of_order_are_read_and_endless_ones_are_not() {
         let bytes = |items: &[(u64, u64)]| denc::to_bytes(&items.to_vec(), 0);
         assert_eq!(denc::from_bytes(bytes(&[(9, 1), (1, 2), (2, 3)])), Ok(set(&[(1, 4), (9, 1)])));
+        assert_eq!(denc::from_bytes(bytes(&[(1, 2), (3, 1)])), Ok(set(&[(1, 3)])));
+        assert_eq!(denc::from_bytes(bytes(&[(1, 2), (5, 0)])), Ok(set(&[(1, 2)])));
         assert!(denc::from_bytes::<IntervalSet>(bytes(&[(2, u64::MAX)])).is_err());
     }
 }

@@ -176,7 +176,28 @@ impl fmt::Display for ObjectCleanRegions {
     }
 }
 
-framed! { ObjectCleanRegions, "ObjectCleanRegions", 1, compat 1, min 1; clean_offsets, clean_omap, new_object; }
+impl Encode for ObjectCleanRegions {
+    fn encode(&self, e: &mut Encoder) {
+        e.versioned(1, 1, |e| {
+            e.put(&self.clean_offsets);
+            e.bool(self.clean_omap);
+            e.bool(self.new_object);
+        });
+    }
+}
+
+// Not `framed!`, which starts with the default value, and that allocates.
+impl Decode for ObjectCleanRegions {
+    const MIN_SIZE: usize = 6;
+    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+        d.versioned("ObjectCleanRegions", 1, |d, v| {
+            if v < 1 {
+                return Err(DecodeError::TooOld { what: "ObjectCleanRegions", version: v });
+            }
+            Ok(Self { clean_offsets: d.get()?, clean_omap: d.bool()?, new_object: d.bool()? })
+        })
+    }
+}
 
 /// `pg_log_op_return_item_t`: what one op of a write returned.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -343,34 +364,43 @@ impl Decode for LogEntry {
             if v < 11 {
                 return Err(DecodeError::TooOld { what: "pg_log_entry_t", version: v });
             }
-            let mut l = Self { op: d.get()?, soid: d.get()?, version: d.get()?, ..Self::default() };
+            let op: LogOp = d.get()?;
+            let (soid, version) = (d.get()?, d.get()?);
+            let mut prior_version: EVersion = d.get()?;
+            let (reqid, mtime) = (d.get()?, d.get()?);
             let mut rare = RareOfEntry::NONE;
-            l.prior_version = d.get()?;
-            l.reqid = d.get()?;
-            l.mtime = d.get()?;
-            if l.is_lost_revert() {
-                rare.reverting_to = l.prior_version;
-                l.prior_version = d.get()?;
+            if op == LogOp::LostRevert {
+                rare.reverting_to = prior_version;
+                prior_version = d.get()?;
             }
             rare.snaps_raw = d.blob()?.to_vec();
-            l.user_version = d.u64()?;
-            l.mod_desc = d.get()?;
+            let (user_version, mod_desc) = (d.u64()?, d.get()?);
             rare.extra_reqids = d.get()?;
-            if l.is_error() {
-                l.return_code = d.i32()?;
-            }
+            let mut return_code = if op == LogOp::Error { d.i32()? } else { 0 };
             if v >= 12 && !rare.extra_reqids.is_empty() {
                 rare.extra_reqid_return_codes = d.get()?;
             }
-            l.clean_regions = if v >= 13 { d.get()? } else { ObjectCleanRegions::fully_dirty() };
+            let clean_regions = if v >= 13 { d.get()? } else { ObjectCleanRegions::fully_dirty() };
             if v >= 14 {
-                if !l.is_error() {
-                    l.return_code = d.i32()?;
+                if op != LogOp::Error {
+                    return_code = d.i32()?;
                 }
                 rare.op_returns = d.get()?;
             }
-            l.rare = rare.boxed();
-            Ok(l)
+            let rare = rare.boxed();
+            Ok(Self {
+                op,
+                soid,
+                version,
+                prior_version,
+                user_version,
+                reqid,
+                mtime,
+                mod_desc,
+                clean_regions,
+                return_code,
+                rare,
+            })
         })
     }
 }
