@@ -198,6 +198,11 @@ impl Transaction {
     }
 
     pub fn append(&mut self, other: Self) {
-        self.ops.extend(other.ops);
+        if self.ops.is_empty() {
+            // The usual case, and ops are large to copy.
+            *self = other;
+        } else {
+            self.ops.extend(other.ops);
+        }
     }
 }

@@ -361,8 +361,12 @@ fn by_number<T: Decode>(d: &mut Decoder, what: &'static str) -> Result<Vec<T>, D
         let free = out.get_mut(id as usize).filter(|slot| slot.is_none());
         *free.ok_or(DecodeError::Invalid { what, value: id.into() })? = Some(name);
     }
-    Ok(out.into_iter().flatten().collect())
+    // Unlike `flatten`, this reuses the vector.
+    Ok(out.into_iter().map(|name| name.expect("n different numbers fill n places")).collect())
 }
+
+/// A replica adds this many ops for its log and info to a write, which should not move the others.
+const SPARE_OPS: usize = 2;
 
 impl Decode for Transaction {
     const MIN_SIZE: usize = 46;
@@ -381,7 +385,7 @@ impl Decode for Transaction {
             if count != (ops.remaining() / OP_SIZE) as u64 {
                 return Err(DecodeError::Invalid { what: "Transaction op count", value: count });
             }
-            let mut out = Vec::with_capacity(ops.remaining() / OP_SIZE);
+            let mut out = Vec::with_capacity(ops.remaining() / OP_SIZE + SPARE_OPS);
             for _ in 0..count {
                 let op = ops.get()?;
                 out.extend(names.tx_op(&op, &mut data)?);
