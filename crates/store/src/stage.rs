@@ -10,6 +10,7 @@ mod chunks;
 mod data;
 mod packed;
 mod sharing;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -17,9 +18,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use os::{ApplyError, Coll, OBJECT_SIZE_MAX, Transaction, TxOp};
-use types::{GHObject, op_flag};
+use types::{GHObject, PoolId, op_flag};
 
 pub use self::changes::Changes;
+use self::slots::SlotId;
 use crate::chunk_map::{PerChunk, owners_key};
 use crate::extent::Extent;
 use crate::key;
@@ -55,22 +57,6 @@ fn owned(value: &Bytes) -> Bytes {
 
 type Result<T> = std::result::Result<T, SubmitError>;
 
-struct Slot {
-    onode: Option<Arc<Onode>>,
-    edit: Edit,
-}
-
-/// Whether an onode has changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Edit {
-    /// It has not.
-    Clean,
-    /// It has, but not its row.
-    Dirty,
-    /// The row has changed, too.
-    Written,
-}
-
 /// The result of a transaction, besides its [`Changes`].
 pub struct Staged {
     pub colls: Option<BTreeMap<Coll, u32>>,
@@ -78,17 +64,14 @@ pub struct Staged {
     pub logged: Vec<Piece>,
     /// Data to be written and synced before the log record.
     pub direct: Vec<Piece>,
-    /// All objects and chunks that it looked at.
-    slots: BTreeMap<Vec<u8>, Slot>,
+    /// All chunks that it looked at.
     chunks: BTreeMap<(u64, u64), (Chunk, bool)>,
 }
 
 impl Staged {
     /// Puts its objects and chunks into the caches.
-    pub fn fill_caches(&mut self, shared: &Shared) {
-        let mut onodes = shared.lock_onodes();
-        std::mem::take(&mut self.slots).into_iter().for_each(|(key, slot)| onodes.insert(key, slot.onode));
-        drop(onodes);
+    pub fn fill_caches(&mut self, shared: &Shared, changes: &mut Changes) {
+        changes.slots.move_to(&mut shared.lock_onodes());
         let mut chunks = shared.lock_chunks();
         std::mem::take(&mut self.chunks).into_iter().for_each(|(key, (chunk, _))| chunks.insert(key, Arc::new(chunk)));
     }
@@ -114,7 +97,8 @@ impl Staged {
 pub struct Stage<'a> {
     shared: &'a Shared,
     state: &'a mut State,
-    slots: BTreeMap<Vec<u8>, Slot>,
+    /// The object that was last found to belong to its collection. Most operations are on the same one as that before.
+    last: Option<(Coll, &'a GHObject, SlotId)>,
     chunks: BTreeMap<(u64, u64), (Chunk, bool)>,
     /// By group, and whether it has changed since its row was written.
     owners: BTreeMap<u32, (Owners, bool)>,
@@ -144,13 +128,13 @@ impl<'a> Stage<'a> {
         shared: &'a Shared,
         state: &'a mut State,
         changes: &'a mut Changes,
-        txn: &Transaction,
+        txn: &'a Transaction,
         packed: &PackedWrites,
     ) -> Result<Staged> {
         let mut stage = Self {
             shared,
             state,
-            slots: BTreeMap::new(),
+            last: None,
             chunks: BTreeMap::new(),
             owners: BTreeMap::new(),
             chunk_owners: BTreeMap::new(),
@@ -173,11 +157,11 @@ impl<'a> Stage<'a> {
             }
             return Err(e);
         }
-        let Self { colls, logged, direct, slots, chunks, .. } = stage;
-        Ok(Staged { colls, logged, direct, slots, chunks })
+        let Self { colls, logged, direct, chunks, .. } = stage;
+        Ok(Staged { colls, logged, direct, chunks })
     }
 
-    fn apply(&mut self, op: &TxOp, packed: Option<&Packed>) -> Result<()> {
+    fn apply(&mut self, op: &'a TxOp, packed: Option<&Packed>) -> Result<()> {
         self.is_for_osd = matches!(op, TxOp::Write { coll: Coll::Meta, oid, .. } if oid.hobj.pool < 0);
         // Whoever writes a part of a block will probably do so again, and then the rest of it is read.
         self.is_small_uncached = matches!(op, TxOp::Write { off, data, fadvise, .. } if fadvise & NOT_READ_SOON != 0
@@ -216,40 +200,42 @@ impl<'a> Stage<'a> {
                 self.set_coll(*coll, None);
                 self.set_coll(*dest, Some(*bits));
             }
-            TxOp::Create { coll, oid } | TxOp::Touch { coll, oid } => drop(self.ensure_object(*coll, oid, Some(0))?),
+            TxOp::Create { coll, oid } | TxOp::Touch { coll, oid } => {
+                self.ensure_object(*coll, oid, Some(0))?;
+            }
             TxOp::SetAllocHint { coll, oid, flags, .. } => {
-                let key = self.ensure_object(*coll, oid, Some(0))?;
+                let slot = self.ensure_object(*coll, oid, Some(0))?;
                 let hints = if self.shared.packer.is_allowed() { *flags } else { 0 };
-                if self.slot(&key)?.onode.as_ref().is_some_and(|onode| onode.hints != hints) {
-                    self.edit(&key, |_, onode| {
+                if self.onode(slot).is_some_and(|onode| onode.hints != hints) {
+                    self.edit(slot, |_, onode| {
                         onode.hints = hints;
                         Ok(())
                     })?;
                 }
             }
             TxOp::Write { coll, oid, off, data, fadvise } => {
-                let key = self.ensure_object(*coll, oid, off.checked_add(data.len() as u64))?;
+                let slot = self.ensure_object(*coll, oid, off.checked_add(data.len() as u64))?;
                 let first = self.direct.len();
-                self.edit_data(&key, |stage, onode| stage.write(onode, *off, data, packed))?;
+                self.edit_data(slot, |stage, onode| stage.write(onode, *off, data, packed))?;
                 let cached = fadvise & NOT_READ_SOON == 0 && first < self.direct.len() && self.shared.choose_cached();
                 self.direct[first..].iter_mut().for_each(|piece| piece.cached = cached);
             }
             TxOp::Zero { coll, oid, off, len } => {
-                let key = self.ensure_object(*coll, oid, off.checked_add(*len))?;
-                self.edit_data(&key, |stage, onode| stage.zero(onode, *off, *len))?;
+                let slot = self.ensure_object(*coll, oid, off.checked_add(*len))?;
+                self.edit_data(slot, |stage, onode| stage.zero(onode, *off, *len))?;
             }
             TxOp::Truncate { coll, oid, size } => {
-                let key = self.ensure_object(*coll, oid, Some(*size))?;
-                self.edit_data(&key, |stage, onode| stage.truncate(onode, *size))?;
+                let slot = self.ensure_object(*coll, oid, Some(*size))?;
+                self.edit_data(slot, |stage, onode| stage.truncate(onode, *size))?;
             }
             TxOp::Remove { coll, oid } => {
-                if self.holds(*coll, oid)? {
-                    self.remove(&key::object(*coll, oid))?;
+                if let Some(slot) = self.existing(*coll, oid)? {
+                    self.remove(slot)?;
                 }
             }
             TxOp::SetAttrs { coll, oid, attrs } => {
-                let key = self.ensure_object(*coll, oid, Some(0))?;
-                self.edit(&key, |_, onode| {
+                let slot = self.ensure_object(*coll, oid, Some(0))?;
+                self.edit(slot, |_, onode| {
                     onode.attrs.extend(attrs.iter().map(|(k, v)| (k.clone(), owned(v))));
                     Ok(())
                 })?;
@@ -265,17 +251,17 @@ impl<'a> Stage<'a> {
             TxOp::Clone { coll, oid, dest } => self.clone_object(*coll, oid, dest)?,
             TxOp::CloneRange { coll, oid, dest, off, len, dest_off } => {
                 self.source(*coll, oid)?;
-                let dest_key = self.ensure_object(*coll, dest, dest_off.checked_add(*len))?;
+                let dest = self.ensure_object(*coll, dest, dest_off.checked_add(*len))?;
                 let source = self.source(*coll, oid)?;
-                self.clone_range(&dest_key, &source, *off, *len, *dest_off)?;
+                self.clone_range(dest, &source, *off, *len, *dest_off)?;
             }
             TxOp::OmapClear { coll, oid } => self.edit_if_exists(*coll, oid, |stage, onode| {
                 stage.clear_omap(onode);
                 Ok(())
             })?,
             TxOp::OmapSet { coll, oid, keys } => {
-                let key = self.ensure_object(*coll, oid, Some(0))?;
-                let id = self.omap_id(&key)?;
+                let slot = self.ensure_object(*coll, oid, Some(0))?;
+                let id = self.omap_id(slot)?;
                 keys.iter().for_each(|(k, v)| self.changes.set_omap(id, k.as_bytes(), Some(v)));
             }
             TxOp::OmapRm { coll, oid, keys } => {
@@ -292,18 +278,18 @@ impl<'a> Stage<'a> {
                 }
             }
             TxOp::OmapSetHeader { coll, oid, header } => {
-                let key = self.ensure_object(*coll, oid, Some(0))?;
-                self.edit(&key, |_, onode| {
+                let slot = self.ensure_object(*coll, oid, Some(0))?;
+                self.edit(slot, |_, onode| {
                     onode.omap_header = owned(header);
                     Ok(())
                 })?;
             }
             TxOp::MoveRename { coll, oid, dest_coll, dest } => {
                 self.bits(*dest_coll)?;
-                let from = key::object(*coll, oid);
-                if self.holds(*coll, oid)? && self.slot(&from)?.onode.is_some() {
+                if let Some(from) = self.existing(*coll, oid)? {
                     self.check_belongs(*dest_coll, dest)?;
-                    self.rename(&from, key::object(*dest_coll, dest))?;
+                    let to = self.slot(*dest_coll, dest)?;
+                    self.rename(from, to)?;
                 }
             }
         }
@@ -336,6 +322,7 @@ impl<'a> Stage<'a> {
     }
 
     fn set_coll(&mut self, coll: Coll, bits: Option<u32>) {
+        self.last = None;
         let colls = self.colls.get_or_insert_with(|| self.state.colls.clone());
         match bits {
             Some(bits) => drop(colls.insert(coll, bits)),
@@ -368,13 +355,44 @@ impl<'a> Stage<'a> {
         Ok(is_new || known.iter().any(stays))
     }
 
-    fn slot(&mut self, key: &[u8]) -> Result<&mut Slot> {
-        if !self.slots.contains_key(key) {
-            let cached = self.shared.lock_onodes().take(key);
-            let onode = cached.map_or_else(|| read_onode(self.state, key), Ok)?;
-            self.slots.insert(key.to_vec(), Slot { onode, edit: Edit::Clean });
+    /// The slot of an object, whether it exists or not.
+    fn slot(&mut self, coll: Coll, oid: &GHObject) -> Result<SlotId> {
+        let key = key::object(coll, oid);
+        if let Some(slot) = self.changes.slots.find(&key) {
+            return Ok(slot);
         }
-        Ok(self.slots.get_mut(key).expect("just put there"))
+        let cached = self.shared.lock_onodes().take(key.as_slice());
+        let onode = cached.map_or_else(|| read_onode(self.state, &key), Ok)?;
+        Ok(self.changes.slots.add(key, onode))
+    }
+
+    /// The same; `None` if the object does not belong to the collection.
+    fn slot_in(&mut self, coll: Coll, oid: &'a GHObject) -> Result<Option<SlotId>> {
+        if let Some((last_coll, last_oid, slot)) = self.last
+            && last_coll == coll
+            && last_oid == oid
+        {
+            return Ok(Some(slot));
+        }
+        if !self.holds(coll, oid)? {
+            return Ok(None);
+        }
+        let slot = self.slot(coll, oid)?;
+        self.last = Some((coll, oid, slot));
+        Ok(Some(slot))
+    }
+
+    /// The slot of an object that exists in the collection.
+    fn existing(&mut self, coll: Coll, oid: &'a GHObject) -> Result<Option<SlotId>> {
+        Ok(self.slot_in(coll, oid)?.filter(|slot| self.onode(*slot).is_some()))
+    }
+
+    fn onode(&self, slot: SlotId) -> Option<&Onode> {
+        self.changes.slots.onode(slot)
+    }
+
+    fn pool(&self, slot: SlotId) -> Option<PoolId> {
+        key::pool(self.changes.slots.key(slot))
     }
 
     fn new_id(&mut self) -> u64 {
@@ -382,38 +400,37 @@ impl<'a> Stage<'a> {
         self.state.next_id - 1
     }
 
-    /// Creates the object if it does not exist, and returns its key. Refuses it if it would extend beyond the maximum
+    /// Creates the object if it does not exist, and returns its slot. Refuses it if it would extend beyond the maximum
     /// size.
-    fn ensure_object(&mut self, coll: Coll, oid: &GHObject, end: Option<u64>) -> Result<Vec<u8>> {
+    fn ensure_object(&mut self, coll: Coll, oid: &'a GHObject, end: Option<u64>) -> Result<SlotId> {
         if end.is_none_or(|end| end > OBJECT_SIZE_MAX) {
             return Err(ApplyError::TooLarge(coll, oid.clone().into()).into());
         }
-        self.check_belongs(coll, oid)?;
-        let key = key::object(coll, oid);
-        if self.slot(&key)?.onode.is_none() {
+        let slot = self.slot_in(coll, oid)?.ok_or_else(|| ApplyError::Misplaced(coll, oid.clone().into()))?;
+        if self.onode(slot).is_none() {
             let id = self.new_id();
-            *self.slot(&key)? = Slot { onode: Some(Arc::new(Onode { id, ..Onode::default() })), edit: Edit::Dirty };
+            self.changes.slots.put(slot, Arc::new(Onode { id, ..Onode::default() }));
         }
-        Ok(key)
+        Ok(slot)
     }
 
     /// Changes an existing object.
-    fn edit(&mut self, key: &[u8], change: impl FnOnce(&mut Self, &mut Onode) -> Result<()>) -> Result<()> {
-        let mut onode = self.slot(key)?.onode.take().expect("the caller made it or looked");
+    fn edit(&mut self, slot: SlotId, change: impl FnOnce(&mut Self, &mut Onode) -> Result<()>) -> Result<()> {
+        let mut onode = self.changes.slots.take(slot).expect("the caller made it or looked");
         let changed = change(self, Arc::make_mut(&mut onode));
-        *self.slot(key)? = Slot { onode: Some(onode), edit: Edit::Dirty };
+        self.changes.slots.put(slot, onode);
         changed
     }
 
     /// Changes the data of an existing object, and accounts for the space.
-    fn edit_data(&mut self, key: &[u8], change: impl FnOnce(&mut Self, &mut Onode) -> Result<()>) -> Result<()> {
-        self.edit(key, |stage, onode| {
+    fn edit_data(&mut self, slot: SlotId, change: impl FnOnce(&mut Self, &mut Onode) -> Result<()>) -> Result<()> {
+        self.edit(slot, |stage, onode| {
             let before = stage.slack(onode)?;
             change(stage, onode)?;
             stage.unpack_rests(onode)?;
             onode.held = onode.held.map(|held| held + stage.counts.own());
             let slack = stage.slack(onode)? - before;
-            stage.count(key, slack);
+            stage.count(slot, slack);
             Ok(())
         })
     }
@@ -423,36 +440,32 @@ impl<'a> Stage<'a> {
     }
 
     /// Accounts for a change of one object's data.
-    fn count(&mut self, key: &[u8], slack: i64) {
-        self.changes.overlay.space.add(key::pool(key), Counts { slack, ..std::mem::take(&mut self.counts) });
+    fn count(&mut self, slot: SlotId, slack: i64) {
+        let pool = self.pool(slot);
+        self.changes.overlay.space.add(pool, Counts { slack, ..std::mem::take(&mut self.counts) });
     }
 
     fn edit_if_exists(
         &mut self,
         coll: Coll,
-        oid: &GHObject,
+        oid: &'a GHObject,
         change: impl FnOnce(&mut Self, &mut Onode) -> Result<()>,
     ) -> Result<()> {
-        let key = key::object(coll, oid);
-        if self.holds(coll, oid)? && self.slot(&key)?.onode.is_some() { self.edit(&key, change) } else { Ok(()) }
+        self.existing(coll, oid)?.map_or(Ok(()), |slot| self.edit(slot, change))
     }
 
     fn source(&mut self, coll: Coll, oid: &GHObject) -> Result<Onode> {
-        let found = match self.holds(coll, oid)? {
-            true => self.slot(&key::object(coll, oid))?.onode.as_deref().cloned(),
-            false => None,
-        };
+        let slot = self.holds(coll, oid)?.then(|| self.slot(coll, oid)).transpose()?;
+        let found = slot.and_then(|slot| self.onode(slot)).cloned();
         found.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()).into())
     }
 
-    fn remove(&mut self, key: &[u8]) -> Result<()> {
-        let slot = self.slot(key)?;
-        let Some(mut onode) = slot.onode.take().map(Arc::unwrap_or_clone) else { return Ok(()) };
-        slot.edit = Edit::Dirty;
+    fn remove(&mut self, slot: SlotId) -> Result<()> {
+        let Some(mut onode) = self.changes.slots.take(slot).map(Arc::unwrap_or_clone) else { return Ok(()) };
         let slack = self.slack(&onode)?;
         self.drop_blocks_from(&mut onode, 0)?;
         self.torn.clear();
-        self.count(key, -slack);
+        self.count(slot, -slack);
         self.clear_omap(&mut onode);
         if onode.chunked {
             self.chunks.retain(|(id, _), _| *id != onode.id);
@@ -461,55 +474,50 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    fn rename(&mut self, from: &[u8], to: Vec<u8>) -> Result<()> {
-        if from == to || self.slot(from)?.onode.is_none() {
+    /// Renames an existing object.
+    fn rename(&mut self, from: SlotId, to: SlotId) -> Result<()> {
+        if from == to {
             return Ok(());
         }
-        self.remove(&to)?;
-        let slot = self.slot(from)?;
-        slot.edit = Edit::Dirty;
-        let onode = slot.onode.take();
-        if key::pool(from) != key::pool(&to) {
-            self.move_space(onode.as_deref(), from, &to)?;
+        self.remove(to)?;
+        let onode = self.changes.slots.take(from).expect("the caller looked");
+        if self.pool(from) != self.pool(to) {
+            self.move_space(&onode, self.pool(from), self.pool(to))?;
         }
-        self.slots.insert(to, Slot { onode, edit: Edit::Dirty });
+        self.changes.slots.put(to, onode);
         Ok(())
     }
 
     /// Moves the space of a renamed object to its new pool.
-    fn move_space(&mut self, onode: Option<&Onode>, from: &[u8], to: &[u8]) -> Result<()> {
-        let Some(onode) = onode else { return Ok(()) };
+    fn move_space(&mut self, onode: &Onode, from: Option<PoolId>, to: Option<PoolId>) -> Result<()> {
         let mut counts = Counts { slack: self.slack(onode)?, ..Counts::chunk(&onode.inline) };
         if onode.chunked {
             for number in 0..onode.size.div_ceil(CHUNK_BLOCKS * BLOCK) {
                 counts += Counts::chunk(&self.chunk_of(onode, number)?.0);
             }
         }
-        self.changes.overlay.space.add(key::pool(from), -counts);
-        self.changes.overlay.space.add(key::pool(to), counts);
+        self.changes.overlay.space.add(from, -counts);
+        self.changes.overlay.space.add(to, counts);
         Ok(())
     }
 
     // Omap.
 
-    fn omap_id(&mut self, key: &[u8]) -> Result<u64> {
-        let id = self.slot(key)?.onode.as_ref().expect("the caller made it").omap_id;
+    fn omap_id(&mut self, slot: SlotId) -> Result<u64> {
+        let id = self.onode(slot).expect("the caller made it").omap_id;
         if id != 0 {
             return Ok(id);
         }
         let id = self.new_id();
-        self.edit(key, |_, onode| {
+        self.edit(slot, |_, onode| {
             onode.omap_id = id;
             Ok(())
         })?;
         Ok(id)
     }
 
-    fn existing_omap(&mut self, coll: Coll, oid: &GHObject) -> Result<Option<u64>> {
-        if !self.holds(coll, oid)? {
-            return Ok(None);
-        }
-        let onode = self.slot(&key::object(coll, oid))?.onode.as_ref();
+    fn existing_omap(&mut self, coll: Coll, oid: &'a GHObject) -> Result<Option<u64>> {
+        let onode = self.slot_in(coll, oid)?.and_then(|slot| self.onode(slot));
         Ok(onode.map(|o| o.omap_id).filter(|id| *id != 0))
     }
 
@@ -523,12 +531,7 @@ impl<'a> Stage<'a> {
 
     /// Encodes changed onodes and chunks into rows.
     fn write_rows(&mut self) -> Result<()> {
-        for (key, slot) in &mut self.slots {
-            if slot.edit == Edit::Dirty {
-                slot.edit = Edit::Written;
-                self.changes.put(Table::Object, key, slot.onode.as_deref());
-            }
-        }
+        self.changes.put_onodes();
         for ((id, number), (chunk, dirty)) in &mut self.chunks {
             if std::mem::take(dirty) {
                 self.changes.put(Table::Chunk, &chunk_key(*id, *number), Some(&*chunk).filter(|c| !c.0.is_empty()));

@@ -417,11 +417,10 @@ impl Store {
         let state = &mut *state;
         let mut staged = Stage::run(shared, state, changes, txn, packed)?;
         let meta = changes.encode(state.next_id);
-        let changes = &mut changes.overlay;
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {
                 let spilled = staged.spill_meta(shared, state, &meta)?;
-                changes.freed.extend(&spilled.runs);
+                changes.overlay.freed.extend(&spilled.runs);
                 Meta::Spilled(spilled)
             }
             false => Meta::Inline(meta),
@@ -429,7 +428,8 @@ impl Store {
         let record = Record::new(meta, std::mem::take(&mut staged.logged));
         let pieces = record.pieces.iter().chain(&staged.direct);
         shared.lock_pending().extend(pieces.map(|p| (p.phys, p.clone())));
-        staged.fill_caches(shared);
+        staged.fill_caches(shared, changes);
+        let changes = &changes.overlay;
         let freed: u64 = changes.freed.iter().map(|(_, n)| n).sum();
         state.pending_free += freed;
         if !staged.direct.is_empty() {
@@ -548,6 +548,15 @@ mod tests {
         assert!(matches!(submit(vec![TxOp::RmColl { coll }]), Err(SubmitError::Refused(_))));
         assert_eq!(known().map(|keys| keys.len()), Some(1));
         submit(vec![TxOp::Remove { coll, oid: object(7) }, TxOp::RmColl { coll }]).unwrap();
+    }
+
+    #[test]
+    fn an_operation_is_refused_if_the_one_before_removed_its_collection() {
+        let (coll, (_, _, store)) = (Coll::Meta, empty_store());
+        let (touch, remove) = (TxOp::Touch { coll, oid: object(0) }, TxOp::Remove { coll, oid: object(0) });
+        let ops = vec![TxOp::MkColl { coll, bits: 0 }, touch.clone(), remove, TxOp::RmColl { coll }, touch];
+        let refused = store.submit(0, &Transaction { ops });
+        assert!(matches!(refused, Err(SubmitError::Refused(os::ApplyError::NoCollection(_)))));
     }
 
     #[test]

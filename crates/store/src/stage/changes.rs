@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use denc::{Encode, Encoder};
 
+use super::slots::Slots;
 use crate::key;
 use crate::kv::Table;
 use crate::overlay::Overlay;
@@ -12,12 +13,13 @@ use crate::record::encode_meta;
 #[derive(Debug)]
 pub struct Changes {
     pub overlay: Overlay,
+    pub(super) slots: Slots,
     encoder: Encoder,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self { overlay: Overlay::default(), encoder: Encoder::new(0) }
+        Self { overlay: Overlay::default(), slots: Slots::default(), encoder: Encoder::new(0) }
     }
 }
 
@@ -27,9 +29,13 @@ impl Changes {
 
     /// Sets a row to the encoding of a value, or removes it.
     pub(super) fn put(&mut self, table: Table, key: &[u8], value: Option<&impl Encode>) {
-        self.encoder.clear();
-        value.inspect(|value| value.encode(&mut self.encoder));
-        self.overlay.set(table, key, value.map(|_| self.encoder.as_slice()));
+        self.overlay.set(table, key, encoded(&mut self.encoder, value));
+    }
+
+    /// Sets or removes the rows of the objects that have changed.
+    pub(super) fn put_onodes(&mut self) {
+        let Self { overlay, slots, encoder } = self;
+        slots.write_dirty(|key, onode| overlay.set(Table::Object, key, encoded(encoder, onode)));
     }
 
     /// Sets or removes a key of the omap with this number.
@@ -46,4 +52,10 @@ impl Changes {
             false => Bytes::copy_from_slice(self.encoder.as_slice()),
         }
     }
+}
+
+fn encoded<'a>(encoder: &'a mut Encoder, value: Option<&impl Encode>) -> Option<&'a [u8]> {
+    encoder.clear();
+    value?.encode(encoder);
+    Some(encoder.as_slice())
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Result, Stage};
+use super::{Result, SlotId, Stage};
 use crate::chunk_map::{PerChunk, owners_key};
 use crate::kv::Table;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, INLINE_SIZE, Onode, chunk_key};
@@ -101,7 +101,7 @@ impl Stage<'_> {
     }
 
     /// Gives `clone` the chunk rows of its source.
-    pub(super) fn share_chunks(&mut self, key: &[u8], source: &Onode, clone: &mut Onode) -> Result<()> {
+    pub(super) fn share_chunks(&mut self, slot: SlotId, source: &Onode, clone: &mut Onode) -> Result<()> {
         let chunks = source.size.div_ceil(INLINE_SIZE);
         let held = self.held(source, chunks)?;
         let mut ids = source.borrowed.clone();
@@ -115,7 +115,7 @@ impl Stage<'_> {
         (clone.borrowed, clone.held) = (ids.clone(), Some(held));
         // The clone must not see what the source writes from now on.
         let id = self.new_id();
-        self.edit(key, |_, onode| {
+        self.edit(slot, |_, onode| {
             (onode.id, onode.borrowed, onode.held) = (id, ids, Some(held));
             Ok(())
         })

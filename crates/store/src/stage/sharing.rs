@@ -4,7 +4,7 @@ use os::Coll;
 use types::GHObject;
 
 use super::data::Copied;
-use super::{Edit, Result, Slot, Stage};
+use super::{Result, SlotId, Stage};
 use crate::alloc::Phys;
 use crate::extent::Extent;
 use crate::key;
@@ -107,14 +107,15 @@ impl Stage<'_> {
             return Ok(());
         }
         self.check_belongs(coll, dest)?;
-        let dest = key::object(coll, dest);
-        self.remove(&dest)?;
+        let dest = self.slot(coll, dest)?;
+        self.remove(dest)?;
         let mut clone = Onode { id: self.new_id(), ..source.clone() };
         self.share(&source.inline)?;
         self.counts += Counts::chunk(&source.inline);
         // An object that shares rows has none of its own to copy.
         if source.chunked && (self.shared.packer.is_allowed() || !source.borrowed.is_empty()) {
-            self.share_chunks(&key::object(coll, oid), &source, &mut clone)?;
+            let slot = self.slot(coll, oid)?;
+            self.share_chunks(slot, &source, &mut clone)?;
         } else if source.chunked {
             for (k, row) in self.numbered_rows(Table::Chunk, source.id)? {
                 let chunk: Chunk = decode_row(Table::Chunk, row.clone())?;
@@ -130,8 +131,8 @@ impl Stage<'_> {
             }
         }
         let slack = self.slack(&clone)?;
-        self.count(&dest, slack);
-        self.slots.insert(dest, Slot { onode: Some(clone.into()), edit: Edit::Dirty });
+        self.count(dest, slack);
+        self.changes.slots.put(dest, clone.into());
         Ok(())
     }
 
@@ -142,7 +143,14 @@ impl Stage<'_> {
 
     /// Makes a range of an object the same as a range of `source`, which may be the same object. Whole blocks are shared,
     /// the rest is copied.
-    pub(super) fn clone_range(&mut self, dest: &[u8], source: &Onode, off: u64, len: u64, dest_off: u64) -> Result<()> {
+    pub(super) fn clone_range(
+        &mut self,
+        dest: SlotId,
+        source: &Onode,
+        off: u64,
+        len: u64,
+        dest_off: u64,
+    ) -> Result<()> {
         let end = off.saturating_add(len);
         let whole = match off % BLOCK == dest_off % BLOCK {
             true => off.div_ceil(BLOCK)..(end / BLOCK).min(source.size.div_ceil(BLOCK)),
