@@ -560,6 +560,18 @@ mod tests {
     }
 
     #[test]
+    fn a_new_small_object_is_cached_at_its_next_use_and_no_longer_as_absent() {
+        let (coll, (_, _, store)) = (Coll::Meta, empty_store());
+        let key = crate::key::object(coll, &object(0));
+        let cached = || store.reader.shared.lock_onodes().get(key.as_slice()).map(|onode| onode.is_some());
+        let exists = || store.stat(coll, &object(0)).unwrap().is_some();
+        store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }] }).unwrap();
+        assert_eq!((exists(), cached()), (false, Some(false)));
+        store.submit(1, &Transaction { ops: vec![TxOp::Touch { coll, oid: object(0) }] }).unwrap();
+        assert_eq!((cached(), exists(), cached()), (None, true, Some(true)));
+    }
+
+    #[test]
     fn what_shares_chunks_can_be_cloned_although_the_format_was_not_raised() {
         let (coll, (disk, superblock, store)) = (Coll::Meta, empty_store());
         let clone = |from, to| TxOp::Clone { coll, oid: object(from), dest: object(to) };

@@ -22,6 +22,8 @@ struct Slot {
     onode: Option<Arc<Onode>>,
     /// It is in [`Slots::dirty`].
     is_dirty: bool,
+    /// The object did not exist before the transaction.
+    is_new: bool,
 }
 
 /// An object that has a slot is not in the cache, not even as absent.
@@ -42,7 +44,7 @@ impl Slots {
     /// Adds an object that has no slot yet, as it is stored.
     pub fn add(&mut self, key: Vec<u8>, onode: Option<Arc<Onode>>) -> SlotId {
         let index = self.slots.len();
-        self.slots.push(Slot { key, onode, is_dirty: false });
+        self.slots.push(Slot { key, is_new: onode.is_none(), onode, is_dirty: false });
         let hash = |i: &usize| self.hasher.hash_one(self.slots[*i].key.as_slice());
         self.by_key.insert_unique(hash(&index), index, hash);
         SlotId(index)
@@ -84,11 +86,16 @@ impl Slots {
         }
     }
 
-    /// Moves the objects to the cache, which leaves no slots. Their rows must have been written.
+    /// Removes all slots, and caches the objects that are worth it. Their rows must have been written.
     pub fn move_to(&mut self, cache: &mut OnodeCache) {
         assert!(self.dirty.is_empty(), "the cache agrees with the rows");
-        for Slot { key, onode, .. } in self.slots.drain(..) {
-            cache.insert(key, onode);
+        for Slot { key, onode, is_new, .. } in self.slots.drain(..) {
+            // Many small objects are written once and not used again soon. Keeping their onodes costs more than decoding
+            // the few that are, and displaces others.
+            let is_new_and_small = is_new && onode.as_ref().is_some_and(|onode| !onode.chunked);
+            if !is_new_and_small {
+                cache.insert(key, onode);
+            }
         }
         self.by_key.clear();
         if self.slots.capacity() > KEPT_MAX {
