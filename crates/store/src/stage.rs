@@ -260,8 +260,7 @@ impl<'a> Stage<'a> {
                 Ok(())
             })?,
             TxOp::OmapSet { coll, oid, keys } => {
-                let slot = self.ensure_object(*coll, oid, Some(0))?;
-                let id = self.omap_id(slot)?;
+                let id = self.ensure_omap(*coll, oid)?;
                 keys.iter().for_each(|(k, v)| self.changes.set_omap(id, k.as_bytes(), Some(v)));
             }
             TxOp::OmapRm { coll, oid, keys } => {
@@ -503,7 +502,23 @@ impl<'a> Stage<'a> {
 
     // Omap.
 
-    fn omap_id(&mut self, slot: SlotId) -> Result<u64> {
+    /// The omap number of an object that the transaction has not looked at, if the cache has it. Nearly every transaction
+    /// changes the omap of its PG and not the onode, which can stay in the cache.
+    fn cached_omap(&self, coll: Coll, oid: &GHObject) -> Result<Option<u64>> {
+        if !self.holds(coll, oid)? {
+            return Ok(None);
+        }
+        let key = key::object(coll, oid);
+        let onode = self.shared.lock_onodes().get(key.as_slice()).flatten();
+        Ok(onode.map(|o| o.omap_id).filter(|id| *id != 0))
+    }
+
+    /// Creates the object and its omap if they do not exist, and returns the omap's number.
+    fn ensure_omap(&mut self, coll: Coll, oid: &'a GHObject) -> Result<u64> {
+        if let Some(id) = self.cached_omap(coll, oid)? {
+            return Ok(id);
+        }
+        let slot = self.ensure_object(coll, oid, Some(0))?;
         let id = self.onode(slot).expect("the caller made it").omap_id;
         if id != 0 {
             return Ok(id);
@@ -517,6 +532,9 @@ impl<'a> Stage<'a> {
     }
 
     fn existing_omap(&mut self, coll: Coll, oid: &'a GHObject) -> Result<Option<u64>> {
+        if let Some(id) = self.cached_omap(coll, oid)? {
+            return Ok(Some(id));
+        }
         let onode = self.slot_in(coll, oid)?.and_then(|slot| self.onode(slot));
         Ok(onode.map(|o| o.omap_id).filter(|id| *id != 0))
     }

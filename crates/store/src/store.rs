@@ -572,6 +572,18 @@ mod tests {
     }
 
     #[test]
+    fn keys_that_are_set_after_a_cached_omap_was_cleared_go_to_the_new_one() {
+        let (coll, (_, _, store)) = (Coll::Meta, empty_store());
+        let submit = |ops| store.submit(0, &Transaction { ops }).unwrap();
+        let set = |name: &str| TxOp::OmapSet { coll, oid: object(0), keys: [(name.into(), Bytes::new())].into() };
+        let omap = || store.omap_range(coll, &object(0), None, 9).unwrap().0;
+        submit(vec![TxOp::MkColl { coll, bits: 0 }, set("a")]);
+        assert_eq!(omap().len(), 1);
+        submit(vec![set("b"), TxOp::OmapClear { coll, oid: object(0) }, set("c")]);
+        assert_eq!(omap(), [(denc::ByteStr::from("c"), Bytes::new())]);
+    }
+
+    #[test]
     fn what_shares_chunks_can_be_cloned_although_the_format_was_not_raised() {
         let (coll, (disk, superblock, store)) = (Coll::Meta, empty_store());
         let clone = |from, to| TxOp::Clone { coll, oid: object(from), dest: object(to) };
