@@ -354,10 +354,14 @@ impl Shared {
     /// Whether more of what the file system has left waits for a checkpoint than can be written now. [`Self::statfs`]
     /// promises both.
     pub fn is_most_space_quarantined(&self) -> bool {
-        let Some(space) = self.space() else { return false };
         let state = self.read_state();
         let quarantined = state.pending_free * BLOCK;
-        quarantined > 0 && quarantined > space.left(state.alloc.lock().used_by_data() * BLOCK)
+        if quarantined == 0 {
+            return false;
+        }
+        let used = state.alloc.lock().used_by_data() * BLOCK;
+        drop(state);
+        self.space().is_some_and(|space| quarantined > space.left(used))
     }
 
     /// All blocks that are still free. [`Self::statfs`] reports less, since log and metadata count as used there; but a
