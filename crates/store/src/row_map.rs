@@ -20,6 +20,11 @@ const ROW_OVERHEAD: usize = 96;
 const UNSORTED_MAX: usize = if cfg!(test) { 200 } else { 32 << 10 };
 /// A sorted run is merged with the next one unless it is this many times as long.
 const RUN_RATIO: usize = 4;
+/// How often rows are sorted by a part of their keys before whole keys are compared: enough for kind of collection, pool
+/// and hash.
+const SORT_PASSES: u32 = 3;
+/// So few rows are sorted by their whole keys at once.
+const FEW_ROWS: usize = 4;
 
 /// A key, and its value unless the row was removed.
 pub type Row<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -71,6 +76,16 @@ fn widen(hash: u32) -> u64 {
 
 fn length(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).expect("no key or value reaches 4 GiB")
+}
+
+/// The first eight bytes, padded with zeros. If the heads of two strings differ, they are ordered as the strings are.
+fn head(bytes: &[u8]) -> u64 {
+    let padded = || std::array::from_fn(|i| bytes.get(i).copied().unwrap_or(0));
+    u64::from_be_bytes(bytes.first_chunk::<8>().copied().unwrap_or_else(padded))
+}
+
+fn common_prefix<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
+    if b.starts_with(a) { a } else { &a[..a.iter().zip(b).take_while(|(x, y)| x == y).count()] }
 }
 
 impl RowMap {
@@ -189,15 +204,34 @@ impl RowMap {
         let mut runs = self.runs.lock().unwrap_or_else(|p| p.into_inner());
         let sorted: usize = runs.iter().map(|run| run.len()).sum();
         if sorted < self.places.len() {
-            let mut run: Vec<RowId> = (sorted as RowId..self.places.len() as RowId).collect();
+            let mut rows: Vec<(u64, RowId)> = (sorted as RowId..self.places.len() as RowId).map(|id| (0, id)).collect();
+            self.sort_by_heads(&mut rows, SORT_PASSES);
+            let mut run: Vec<RowId> = rows.iter().map(|(_, id)| *id).collect();
             while let Some(before) = runs.pop_if(|before| before.len() < RUN_RATIO * run.len()) {
                 run = [&before[..], &run].concat();
             }
-            // The stable sort only merges parts that are sorted already.
-            run.sort_by_key(|id| self.key(*id));
+            if run.len() > rows.len() {
+                // The stable sort only merges parts that are sorted already.
+                run.sort_by_key(|id| self.key(*id));
+            }
             runs.push(run.into());
         }
         runs.clone()
+    }
+
+    /// Sorts rows by key. Reading a key may take two cache misses, so each row gets a copy of the bytes that follow the
+    /// common prefix, and only rows that agree in those are looked at again.
+    fn sort_by_heads(&self, rows: &mut [(u64, RowId)], passes: u32) {
+        if passes == 0 || rows.len() <= FEW_ROWS {
+            rows.sort_unstable_by_key(|(_, id)| self.key(*id));
+            return;
+        }
+        let common = rows.iter().fold(self.key(rows[0].1), |prefix, (_, id)| common_prefix(prefix, self.key(*id)));
+        rows.iter_mut().for_each(|row| row.0 = head(&self.key(row.1)[common.len()..]));
+        rows.sort_unstable();
+        for equal in rows.chunk_by_mut(|a, b| a.0 == b.0).filter(|equal| equal.len() > 1) {
+            self.sort_by_heads(equal, passes - 1);
+        }
     }
 }
 
@@ -233,6 +267,21 @@ mod tests {
             assert!(all.into_iter().eq(model.iter().map(|(key, value)| (&key[..], value.as_deref()))));
             map.clear();
             assert_eq!((map.sorted_from(&[]).count(), map.mem_bytes()), (0, 0));
+        }
+    }
+
+    #[test]
+    fn keys_are_sorted_that_have_long_parts_in_common_or_end_in_zeros() {
+        let parts: [&[u8]; 4] = [&[0], &[0; 9], &[7; 11], &[0xff]];
+        for seed in 1..40 {
+            let (mut map, mut rng) = (RowMap::default(), Rng(seed));
+            for _ in 0..500 {
+                let key: Vec<_> = (0..rng.below(9)).map(|_| parts[rng.below(4) as usize]).collect();
+                map.set(&key.concat(), None);
+            }
+            let mut expected: Vec<_> = map.unsorted().collect();
+            expected.sort_unstable();
+            assert!(map.sorted_from(&[]).eq(expected), "seed {seed}");
         }
     }
 
