@@ -55,8 +55,10 @@ impl Filter {
     }
 
     pub fn may_contain(&self, hash: u64) -> bool {
-        let (line, mut bits) = places(hash, self.0.len() / LINE_BYTES);
-        bits.all(|(byte, bit)| self.0[line + byte] & bit != 0)
+        let (line, bits) = places(hash, self.0.len() / LINE_BYTES);
+        let line = &self.0[line..line + LINE_BYTES];
+        // No early exit: that branch cannot be predicted, and would keep the processor from loading the next filter meanwhile.
+        bits.fold(0, |missing, (byte, bit)| missing | (bit & !line[byte])) == 0
     }
 }
 

@@ -260,6 +260,21 @@ impl Segment {
         self.with_index(storage, |index| index.filter.may_contain(hash))
     }
 
+    /// As [`Self::may_contain`] for several segments, so that the cache misses in their filters overlap. The answer is
+    /// `true` where no filter is at hand.
+    pub fn may_contain_each<const N: usize>(segments: [Option<&Arc<Self>>; N], hash: u64) -> [bool; N] {
+        // All locks come first, because taking one waits for the loads before it. Not blocking rules out a deadlock.
+        let indexes = segments.map(|segment| {
+            let segment = segment?;
+            segment.is_index_used.store(true, Ordering::Relaxed);
+            segment.index.try_read().ok()
+        });
+        std::array::from_fn(|i| match indexes[i].as_deref() {
+            Some(Some(index)) => index.filter.may_contain(hash),
+            _ => true,
+        })
+    }
+
     /// The value of the row with this key and hash: `Some(None)` if it was removed here.
     pub fn get(
         self: &Arc<Self>,

@@ -186,6 +186,23 @@ fn damage_ends_the_store_at_the_next_commit_and_is_looked_for_when_it_opens_agai
 }
 
 #[test]
+fn the_newest_row_is_found_among_many_runs_whose_keys_begin_alike() {
+    let disk = SimDisk::new();
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    let key = |i: u16| [&[7; 40][..], &i.to_be_bytes()].concat();
+    for step in 1..=12_u16 {
+        let mut overlay = Overlay::default();
+        (0..600).step_by(step.into()).for_each(|i| overlay.set(Table::Object, &key(i), Some(&[step as u8; 50])));
+        base.apply(&overlay, Mark::first()).unwrap();
+        base.refresh().unwrap();
+        for i in 0..610_u16 {
+            let newest = (1..=step).rfind(|n| i < 600 && i.is_multiple_of(*n));
+            assert_eq!(base.get(Table::Object, &key(i)).unwrap().map(|value| u16::from(value[0])), newest);
+        }
+    }
+}
+
+#[test]
 fn a_removal_is_stored_only_while_there_is_something_to_remove() {
     let disk = SimDisk::new();
     let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();

@@ -30,6 +30,8 @@ const SMALL_MERGED_MIN: usize = 8;
 const SMALL: u64 = if cfg!(test) { 100_000 } else { 64 << 20 };
 /// To merge a row takes as long as to copy this many bytes.
 const ROW_COST: u64 = 512;
+/// A look-up probes the filters of this many runs at once.
+const PROBED_TOGETHER: usize = if cfg!(test) { 3 } else { 8 };
 
 /// The part of a segment that still counts.
 #[derive(Debug, Clone)]
@@ -198,13 +200,14 @@ impl Version {
 }
 
 /// The beginning of a key. It is long enough to tell most segments apart, since it includes an object's hash.
-type Start = [u8; 32];
+/// As numbers, it sorts like its bytes without a call to `memcmp`.
+type Start = (u128, u128);
 
 fn start_of(key: &[u8]) -> Start {
-    let mut start = Start::default();
-    let len = key.len().min(start.len());
-    start[..len].copy_from_slice(&key[..len]);
-    start
+    let mut halves = [[0; 16]; 2];
+    let len = key.len().min(size_of::<Start>());
+    halves.as_flattened_mut()[..len].copy_from_slice(&key[..len]);
+    (u128::from_be_bytes(halves[0]), u128::from_be_bytes(halves[1]))
 }
 
 /// A version as readers see it.
@@ -224,15 +227,28 @@ impl View {
 
     pub fn get(&self, storage: &Storage, cache: &BlockCache, key: &[u8]) -> Result<Option<Bytes>, KvError> {
         let (hash, start) = (hash(key), start_of(key));
-        for (run, lasts) in self.version.runs.iter().zip(&self.lasts) {
-            let rest = run.slices.get(lasts.partition_point(|last| *last < start)..).unwrap_or_default();
-            let slice = rest.iter().find(|s| *s.segment.described.last >= *key);
-            let Some(slice) = slice.filter(|s| s.has(key)) else { continue };
-            if let Some(found) = slice.segment.get(storage, cache, key, hash)? {
-                return Ok(found);
+        for first in (0..self.lasts.len()).step_by(PROBED_TOGETHER) {
+            let segments: [_; PROBED_TOGETHER] = std::array::from_fn(|i| self.segment_for(first + i, key, start));
+            for (segment, may_contain) in segments.into_iter().zip(Segment::may_contain_each(segments, hash)) {
+                if may_contain
+                    && let Some(segment) = segment
+                    && let Some(found) = segment.get(storage, cache, key, hash)?
+                {
+                    return Ok(found);
+                }
             }
         }
         Ok(None)
+    }
+
+    /// The only segment of run number `run` that can have the key, which begins with `start`.
+    fn segment_for(&self, run: usize, key: &[u8], start: Start) -> Option<&Arc<Segment>> {
+        let (lasts, slices) = (self.lasts.get(run)?, &self.version.runs.get(run)?.slices);
+        let first = lasts.partition_point(|last| *last < start);
+        let mut rest = lasts[first..].iter().zip(&slices[first..]);
+        // The whole last key is another cache miss, and is needed only if it begins like the key.
+        let (_, slice) = rest.find(|(last, slice)| **last > start || *slice.segment.described.last >= *key)?;
+        slice.has(key).then_some(&slice.segment)
     }
 }
 
