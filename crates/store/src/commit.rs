@@ -116,19 +116,28 @@ fn write_small(device: &dyn BlockDevice, pieces: &[Piece], buf: &mut AlignedBuf)
             piece.write_to(device)?;
             continue;
         }
-        buf.clear();
-        buf.reserve(row.iter().map(|piece| (piece.blocks * BLOCK) as usize).sum());
-        for piece in row {
-            let end = buf.len() + piece.blocks as usize * BLOCK as usize;
-            buf.extend_from_slice(&piece.data);
-            buf.resize(end);
-        }
-        match row[0].cached || buf.len() < UNCACHED_MIN {
-            true => device.write_at(row[0].phys * BLOCK, buf.as_slice())?,
-            false => device.write_direct_at(row[0].phys * BLOCK, buf.as_slice())?,
+        let at = row[0].phys * BLOCK;
+        let len: usize = row.iter().map(|piece| (piece.blocks * BLOCK) as usize).sum();
+        let parts = row.iter().flat_map(padded);
+        if row[0].cached || len < UNCACHED_MIN {
+            device.write_parts_at(at, &parts.collect::<Vec<_>>())?;
+        } else {
+            // Direct I/O needs aligned memory.
+            buf.clear();
+            buf.reserve(len);
+            parts.for_each(|part| buf.extend_from_slice(part));
+            device.write_direct_at(at, buf.as_slice())?;
         }
     }
     Ok(())
+}
+
+/// The data of a piece, and the zeros that fill its blocks.
+fn padded(piece: &Piece) -> impl Iterator<Item = &[u8]> {
+    static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
+    let end = (piece.blocks * BLOCK) as usize;
+    let zeros = (piece.data.len()..end).step_by(ZEROS.len()).map(move |at| &ZEROS[..ZEROS.len().min(end - at)]);
+    std::iter::once(&piece.data[..]).chain(zeros)
 }
 
 fn locked<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -632,6 +641,16 @@ mod tests {
         }
         fn set_len(&self, _: u64) -> io::Result<()> {
             unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_piece_is_padded_with_zeros_to_the_end_of_its_blocks() {
+        for len in [0, 100, 4096, 5000, 3 * 4096] {
+            let mut expected = vec![1_u8; len];
+            let piece = Piece { phys: 1, blocks: 3, data: expected.clone().into(), cached: true };
+            expected.resize(3 * 4096, 0);
+            assert_eq!(padded(&piece).collect::<Vec<_>>().concat(), expected);
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -28,6 +28,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()>;
     /// Writing beyond the end extends the device.
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()>;
+    /// As one `write_at` of all parts, one after the other.
+    fn write_parts_at(&self, off: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_at(off, &parts.concat())
+    }
     /// As `write_at`, for data that is unlikely to be read again soon. Offset and length must be multiples of 4 KiB; if
     /// `data` is aligned in memory as well, nothing is copied.
     fn write_direct_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
@@ -327,15 +331,9 @@ impl FileDevice {
         self.buffers.lock().unwrap_or_else(|p| p.into_inner())
     }
 
-    fn guarded(
-        &self,
-        off: u64,
-        data: &[u8],
-        is_direct: bool,
-        write: impl FnOnce() -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn guarded(&self, off: u64, len: usize, is_direct: bool, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         match self.disk {
-            Some(disk::Kind::Block) => self.guard.write(off, data.len(), is_direct, write),
+            Some(disk::Kind::Block) => self.guard.write(off, len, is_direct, write),
             _ => write(),
         }
     }
@@ -344,7 +342,7 @@ impl FileDevice {
     fn try_direct(&self, file: &File, off: u64, data: &[u8]) -> io::Result<bool> {
         #[cfg(test)]
         others::write()?;
-        match self.guarded(off, data, true, || file.write_all_at(data, off)) {
+        match self.guarded(off, data.len(), true, || file.write_all_at(data, off)) {
             Ok(()) => Ok(true),
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
                 if !self.refused.swap(true, Ordering::Relaxed) {
@@ -371,8 +369,17 @@ impl BlockDevice for FileDevice {
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         #[cfg(test)]
         others::write()?;
-        self.guarded(off, data, false, || self.file.write_all_at(data, off))?;
+        self.guarded(off, data.len(), false, || self.file.write_all_at(data, off))?;
         self.len.fetch_max(off + data.len() as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn write_parts_at(&self, off: u64, parts: &[&[u8]]) -> io::Result<()> {
+        #[cfg(test)]
+        others::write()?;
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        self.guarded(off, len, false, || write_all_parts(&self.file, off, parts))?;
+        self.len.fetch_max(off + len as u64, Ordering::Relaxed);
         Ok(())
     }
 
@@ -416,7 +423,7 @@ impl BlockDevice for FileDevice {
         match &self.direct {
             // Only on a device does such a write flush what was written before it.
             Some(file) if aligned && self.disk == Some(disk::Kind::Block) && !self.refused.load(Ordering::Relaxed) => {
-                self.guarded(off, data, true, || disk::write_through(file, off, data)).map(|()| true)
+                self.guarded(off, data.len(), true, || disk::write_through(file, off, data)).map(|()| true)
             }
             _ => self.write_direct_at(off, data).map(|()| false),
         }
@@ -545,6 +552,29 @@ fn append(file: &File, off: u64, n: usize, flags: libc::c_int, out: &mut Vec<u8>
     Ok(read)
 }
 
+/// Writes the parts one after the other, without copying them to one buffer first.
+fn write_all_parts(file: &File, mut off: u64, parts: &[&[u8]]) -> io::Result<()> {
+    let mut slices: Vec<_> = parts.iter().copied().filter(|part| !part.is_empty()).map(IoSlice::new).collect();
+    let mut rest = slices.as_mut_slice();
+    while !rest.is_empty() {
+        let count = rest.len().min(libc::UIO_MAXIOV as usize) as libc::c_int;
+        // SAFETY: `IoSlice` has the layout of `iovec`, and `rest` has at least `count` of them. The kernel only reads them
+        // and their bytes, which are borrowed until the call returns; the descriptor is open as long as `file` is.
+        // (Test: `parts_are_written_one_after_the_other`.)
+        let written = unsafe { libc::pwritev(file.as_raw_fd(), rest.as_ptr().cast(), count, off as i64) };
+        match usize::try_from(written).map_err(|_| io::Error::last_os_error()) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(n) => {
+                off += n as u64;
+                IoSlice::advance_slices(&mut rest, n);
+            }
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(e),
+        }
+    }
+    Ok(())
+}
+
 /// Other users of the file system, who fill it while a test writes to files.
 #[cfg(test)]
 pub(crate) mod others {
@@ -575,6 +605,19 @@ pub(crate) mod others {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parts_are_written_one_after_the_other() {
+        let path = std::env::temp_dir().join(format!("spirula-parts-{}", std::process::id()));
+        let device = FileDevice::open(&path, true).unwrap();
+        let data: Vec<u8> = (0..20_000u32).map(|i| (i % 251) as u8).collect();
+        // More than one system call takes, and some of them empty.
+        let parts: Vec<&[u8]> = data.chunks(7).flat_map(|part| [part, &part[..0]]).collect();
+        device.write_parts_at(100, &parts).unwrap();
+        assert_eq!(device.len(), 20_100);
+        assert_eq!(std::fs::read(&path).unwrap()[100..], data[..]);
+        std::fs::remove_file(path).unwrap();
+    }
 
     #[test]
     fn a_read_appends_just_what_the_file_holds() {
