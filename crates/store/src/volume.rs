@@ -267,6 +267,11 @@ impl BlockDevice for WaitForSpace {
         self.volume.write(data.len() as u64, || self.below.write_at(off, data))
     }
 
+    fn write_parts_at(&self, off: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.volume.write(bytes, || self.below.write_parts_at(off, parts))
+    }
+
     fn write_direct_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         self.volume.write(data.len() as u64, || self.below.write_direct_at(off, data))
     }
