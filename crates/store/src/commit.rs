@@ -455,6 +455,7 @@ impl Committer {
     }
 
     fn commit_all(&self, report: &mut dyn FnMut(Committed)) -> Result<(), String> {
+        let mut announced = None;
         loop {
             let batch = {
                 let mut queue = locked(&self.queue);
@@ -475,7 +476,12 @@ impl Committer {
             } else if self.is_worth_writing(deferred) || locked(&self.wal).wanted_len().is_some() {
                 self.direct_writes.request_chores();
             }
-            self.notify_if_frozen();
+            // Once for each overlay, not after each commit during its checkpoint: notifying costs a system call.
+            let ready = self.ready_for_checkpoint();
+            if ready > announced {
+                announced = ready;
+                self.notify_progress();
+            }
         }
     }
 
@@ -541,15 +547,13 @@ impl Committer {
 
     /// Whether a checkpoint is running, or could run without another commit.
     fn can_checkpoint(&self) -> bool {
-        let committed = locked(&self.queue).committed_txn;
-        self.oldest_frozen().is_some_and(|o| o.last_txn <= committed)
+        self.ready_for_checkpoint().is_some()
     }
 
-    /// A frozen overlay may have been waiting for its last transactions to commit.
-    fn notify_if_frozen(&self) {
-        if !self.shared.read_state().layers.frozen.is_empty() {
-            self.notify_progress();
-        }
+    /// The last transaction of the newest frozen overlay that is committed as a whole.
+    fn ready_for_checkpoint(&self) -> Option<u64> {
+        let committed = locked(&self.queue).committed_txn;
+        self.shared.read_state().layers.frozen.iter().map(|o| o.last_txn).rfind(|last| *last <= committed)
     }
 
     /// Runs the checkpoint thread until the commit thread, which may be waiting for it, has ended, or the store fails.
