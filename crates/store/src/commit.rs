@@ -291,7 +291,8 @@ impl Committer {
         if let (Some(first), Some(last)) = (pieces.first(), pieces.last()) {
             block.start_writing_out(first.phys * BLOCK, (last.phys + last.blocks - first.phys) * BLOCK);
         }
-        self.mark_written(pieces.into_iter().map(|p| p.phys));
+        // Borrowed, so that their data is not freed under the lock that every submit needs.
+        self.mark_written(pieces.iter().map(|p| p.phys));
         if buf.capacity() > 2 * BATCH_MAX {
             *buf = AlignedBuf::default();
         }
