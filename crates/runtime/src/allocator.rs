@@ -3,7 +3,7 @@
 //! - Large byte buffers are in huge pages, because their data goes to and from the disk directly. In ordinary pages, a MiB is
 //!   256 pieces for the kernel to pin and for the disk to gather, more than many disks take in one request. Huge pages for the
 //!   whole heap would take up to half as much memory again.
-//! - The thread of the event loop uses small blocks again as soon as it has freed them. mimalloc first hands out the other
+//! - The threads of event loops use small blocks again as soon as they have freed them. mimalloc first hands out the other
 //!   free blocks of a page, which are no longer in the processor's cache.
 
 #![allow(unsafe_code, reason = "an allocator has no safe interface")]
@@ -36,6 +36,11 @@ pub fn tune_allocator_for_osd() {
     if let Some(pages) = HugePages::reserve() {
         let _ = HUGE_PAGES.set(pages);
     }
+}
+
+/// Caches small blocks for a further thread that lives as long as the daemon.
+pub(crate) fn cache_small_blocks() {
+    thread_cache::enable();
 }
 
 /// Gives the huge pages back to the system that were not used since the last call.

@@ -192,7 +192,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     /// Whether there is input from sockets, workers or the disk.
     fn has_input(&self) -> bool {
-        self.sockets.ready.any() || !self.completions.0.is_empty() || self.workers.has_reports()
+        self.sockets.ready.any() || !self.completions.0.is_empty() || self.workers.reported() > 0
     }
 
     /// Whether there is so much data to store and to send on that this should begin now.
@@ -221,6 +221,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
             self.settle();
         }
         self.links = links;
+        self.pass_orders();
+    }
+
+    fn pass_orders(&mut self) {
         for worker in 0..self.workers.len() {
             if let Some(orders) = self.shell.take_orders(worker) {
                 self.workers.order(worker, orders);
@@ -231,10 +235,8 @@ impl<N: Node, D: Disk> Driver<N, D> {
     /// Handles all available input; returns whether there is more to do at once.
     fn turn(&mut self) -> bool {
         self.mono = self.started.elapsed();
-        while let Some((worker, reports)) = self.workers.next() {
-            self.shell.receive(worker, reports);
-        }
         self.settle();
+        self.serve_workers();
         self.serve_sockets();
         while let Ok(internal) = self.internal.try_recv() {
             self.take_internal(internal);
@@ -249,6 +251,17 @@ impl<N: Node, D: Disk> Driver<N, D> {
             rounds += 1;
         }
         self.serve_waiting() || self.shell.node().runnable()
+    }
+
+    /// Handles what workers have reported. They get the answers to each batch at once, and send them during the next one.
+    fn serve_workers(&mut self) {
+        for _ in 0..self.workers.reported() {
+            let Some((worker, reports)) = self.workers.next() else { break };
+            self.shell.receive(worker, reports);
+            self.settle();
+            self.workers.handled();
+            self.pass_orders();
+        }
     }
 
     /// Reads requests of clients that were throttled and may continue; returns whether there were any.
@@ -285,12 +298,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         let mut waited = false;
         poll_fn(|cx| {
             let mut awake = self.sockets.ready.poll_any(cx).is_ready();
-            while let Poll::Ready(report) = self.workers.poll(cx) {
-                if let Some((worker, reports)) = report {
-                    self.shell.receive(worker, reports);
-                }
-                awake = true;
-            }
+            awake |= self.workers.poll(cx).is_ready();
             if let Poll::Ready(1..) = self.completions.0.poll_recv_many(cx, &mut self.completed, 1024) {
                 awake = true;
             }

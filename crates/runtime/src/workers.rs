@@ -5,6 +5,7 @@
 //! - If a worker panics, the daemon does, too.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use std::{future::poll_fn, io, net};
@@ -14,6 +15,7 @@ use shell::{Lent, Limits, LinkId, Orders, Reports, Sockets as _, Worker};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::allocator;
 use crate::disk::BulkRead;
 use crate::sockets::{READ_BUDGET, SocketSet, link_error};
 use crate::wakeup::Wakeup;
@@ -35,30 +37,35 @@ pub(crate) struct Workers {
     /// Closed when the workers have to end.
     orders: Vec<UnboundedSender<ToWorker>>,
     reports: UnboundedReceiver<FromWorker>,
+    /// What [`Self::poll`] took from there.
+    first: Option<FromWorker>,
     running: usize,
+    /// The number of batches of reports that the node has not handled yet.
+    backlog: Arc<AtomicUsize>,
 }
 
 impl Workers {
     /// Starts the threads. `drain`: how long each may take for its last messages.
     pub fn start(count: usize, limits: Limits, store: &Arc<dyn BulkRead>, drain: Duration) -> anyhow::Result<Self> {
         let (report, reports) = unbounded_channel();
-        let mut orders = Vec::new();
+        let (mut orders, backlog) = (Vec::new(), Arc::<AtomicUsize>::default());
         for index in 0..count {
             let (order, inbox) = unbounded_channel();
             orders.push(order);
-            let ending = Ending { worker: index, report: report.clone() };
+            let driver = ToDriver { worker: index, report: report.clone(), backlog: backlog.clone() };
             let store = store.clone();
             let body = move || {
+                allocator::cache_small_blocks();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.expect("an event loop, as the daemon has one already");
-                let thread = WorkerThread::new(Worker::new(limits), store, inbox, ending, drain);
+                let thread = WorkerThread::new(Worker::new(limits), store, inbox, driver, drain);
                 let task = runtime.spawn(tokio::task::unconstrained(thread.run()));
                 runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
             };
             let name = format!("msgr-worker-{index}");
             std::thread::Builder::new().name(name).spawn(body).context("cannot start a thread for connections")?;
         }
-        Ok(Self { orders, reports, running: count })
+        Ok(Self { orders, reports, first: None, running: count, backlog })
     }
 
     pub fn serve(&self, worker: usize, link: LinkId, stream: io::Result<net::TcpStream>, lent: Box<Lent>) {
@@ -71,7 +78,7 @@ impl Workers {
 
     fn send(&self, worker: usize, item: ToWorker) {
         if let Some(orders) = self.orders.get(worker) {
-            // Fails only after a panic, which the driver learns from `poll`.
+            // Fails only after a panic, which the driver learns from `next`.
             let _ = orders.send(item);
         }
     }
@@ -80,14 +87,19 @@ impl Workers {
         self.orders.len()
     }
 
-    /// Whether a worker has reported something.
-    pub fn has_reports(&self) -> bool {
-        !self.reports.is_empty()
+    /// The node has handled a batch of reports.
+    pub fn handled(&self) {
+        self.backlog.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// How many batches of reports have arrived.
+    pub fn reported(&self) -> usize {
+        usize::from(self.first.is_some()) + self.reports.len()
     }
 
     /// What a worker has reported, if there is anything.
     pub fn next(&mut self) -> Option<(usize, Reports)> {
-        while let Ok(from) = self.reports.try_recv() {
+        while let Some(from) = self.first.take().or_else(|| self.reports.try_recv().ok()) {
             if let Some(reports) = self.take(from) {
                 return Some(reports);
             }
@@ -95,12 +107,14 @@ impl Workers {
         None
     }
 
-    /// As [`Self::next`]; the task is woken when there is something. `None`: a worker has ended.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<(usize, Reports)>> {
-        match self.reports.poll_recv(cx) {
-            Poll::Ready(Some(from)) => Poll::Ready(self.take(from)),
-            Poll::Ready(None) | Poll::Pending => Poll::Pending,
+    /// Ready if a worker has reported something or has ended; otherwise the task is woken when one has.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.first.is_none()
+            && let Poll::Ready(first) = self.reports.poll_recv(cx)
+        {
+            self.first = first;
         }
+        if self.first.is_some() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     fn take(&mut self, FromWorker { worker, reports }: FromWorker) -> Option<(usize, Reports)> {
@@ -118,13 +132,14 @@ impl Workers {
     }
 }
 
-/// Tells the driver when a worker ends, in whatever way.
-struct Ending {
+/// A worker's side of the queue to the driver. Tells the driver when the worker ends, in whatever way.
+struct ToDriver {
     worker: usize,
     report: UnboundedSender<FromWorker>,
+    backlog: Arc<AtomicUsize>,
 }
 
-impl Drop for Ending {
+impl Drop for ToDriver {
     fn drop(&mut self) {
         let _ = self.report.send(FromWorker { worker: self.worker, reports: None });
     }
@@ -135,7 +150,7 @@ struct WorkerThread {
     store: Arc<dyn BulkRead>,
     sockets: SocketSet,
     inbox: UnboundedReceiver<ToWorker>,
-    driver: Ending,
+    driver: ToDriver,
     drain: Duration,
     /// When to end, after the driver has.
     end_at: Option<Duration>,
@@ -150,7 +165,7 @@ impl WorkerThread {
         worker: Worker,
         store: Arc<dyn BulkRead>,
         inbox: UnboundedReceiver<ToWorker>,
-        driver: Ending,
+        driver: ToDriver,
         drain: Duration,
     ) -> Self {
         Self {
@@ -208,7 +223,13 @@ impl WorkerThread {
     /// Passes on what has arrived, so that the node can begin with it.
     fn report(&mut self) {
         if let Some(mut reports) = self.worker.take_reports() {
-            reports.read_ahead(|coll, oid, off, len| self.store.try_read(coll, oid, off, len));
+            // A node without work would only wait for this thread, so it reads the rest itself.
+            let backlog = &self.driver.backlog;
+            reports.read_ahead(|coll, oid, off, len| {
+                let is_node_busy = backlog.load(Ordering::Relaxed) > 0;
+                is_node_busy.then(|| self.store.try_read(coll, oid, off, len))?
+            });
+            backlog.fetch_add(1, Ordering::Relaxed);
             // Fails if the driver has ended.
             let _ = self.driver.report.send(FromWorker { worker: self.driver.worker, reports: Some(reports) });
         }
