@@ -10,6 +10,8 @@ use anyhow::{Context, Result, bail};
 use crate::needs::PYTHON;
 use crate::run::{output, root, run, run_with, target};
 
+/// The program, and the client that `bench_threads.py` needs.
+const BUILD: [&str; 9] = ["build", "--release", "-p", "spirula", "-p", "cli", "--bins", "--example", "read_load"];
 /// Clients' reads and writes, images, recovery and scrub. What is not recorded is optimised for size.
 const LOADS: [&str; 8] = ["--only", "ours", "--rows", "load,images,recovery,scrub", "--seconds", "5", "--reps", "1"];
 
@@ -32,11 +34,14 @@ pub fn profile() -> Result<bool> {
         fs::remove_dir_all(&counts).with_context(|| format!("cannot remove {}", counts.display()))?;
     }
     let (place, into) = (folder.display().to_string(), counts.display().to_string());
-    if !run_with("cargo", &["build", "--release"], &[("CARGO_TARGET_DIR", &place), ("SPIRULA_RECORD", &into)])? {
+    if !run_with("cargo", &BUILD, &[("CARGO_TARGET_DIR", &place), ("SPIRULA_RECORD", &into)])? {
         bail!("the build failed");
     }
     let program = folder.join("release/spirula").display().to_string();
-    if !run(PYTHON, &[&["tests/clients/bench.py", "--spirula", &program], &LOADS[..]].concat())? {
+    let bench = |script: &str, options: &[&str]| run(PYTHON, &[&[script, "--spirula", &program], options].concat());
+    if !bench("tests/clients/bench_threads.py", &["--reps", "1", "--seconds", "1"])?
+        || !bench("tests/clients/bench.py", &LOADS)?
+    {
         bail!("the benchmark failed");
     }
     let tools = root().join("tools");

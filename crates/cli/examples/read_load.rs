@@ -2,8 +2,9 @@
 //!
 //!     read_load CEPH.CONF POOL SECONDS CONNECTIONS IN_FLIGHT [PID]
 //!
-//! The cluster must be without keys. The pool is filled with objects first. Each connection has so many reads in flight,
-//! sends half of them at once, and has the kernel discard the answers. With the PID of an OSD, its CPU time is shown.
+//! `tests/clients/bench_threads.py` runs it. The cluster must be without keys. The pool is filled with objects first. Each
+//! connection has so many reads in flight, sends half of them at once, and has the kernel discard the answers. With the PID
+//! of an OSD, its CPU time is shown.
 
 #![allow(clippy::disallowed_methods, reason = "it has clocks and threads")]
 #![allow(unsafe_code, reason = "the standard library cannot discard what a socket has received")]
