@@ -15,6 +15,7 @@
 //! (Ceph: PG::_prepare_write_info, PGLog::write_log_and_missing; the missing keys differ in their names.)
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use denc::{ByteStr, Decode, Decoder, Encoder, to_bytes};
@@ -36,6 +37,11 @@ const EPOCH: &str = "_epoch";
 const DELETING: &str = "_deleting";
 const DUP_PREFIX: &[u8] = b"dup_";
 const MISSING_PREFIX: &[u8] = b"missing/";
+
+/// Nearly every transaction sets this key.
+static FAST_INFO_KEY: LazyLock<ByteStr> = LazyLock::new(|| FAST_INFO.into());
+/// The size of an encoded [`PgFastInfo`]. A buffer without spare room becomes `Bytes` without a second allocation.
+const FAST_INFO_BYTES: usize = 186;
 
 /// How many keys are read at a time.
 const PAGE: usize = 1024;
@@ -64,6 +70,12 @@ pub struct Parts<'a> {
 
 fn pgmeta(id: SpgId) -> (Coll, GHObject) {
     (Coll::Pg(id), GHObject::pgmeta(id.pgid))
+}
+
+fn encode_fast_info(info: &PgInfo) -> Bytes {
+    let mut e = Encoder::with_capacity(features::ALL, FAST_INFO_BYTES);
+    e.put(&PgFastInfo::from(info));
+    e.finish()
 }
 
 fn encode_pair(soid: &HObject, item: &MissingItem) -> Bytes {
@@ -99,9 +111,9 @@ pub fn write(dirty: Dirty, parts: Parts<'_>, txn: &mut Transaction) {
     let mut remove: Vec<ByteStr> = Vec::new();
     if dirty.info || dirty.big {
         set.insert(INFO.into(), to_bytes(parts.info, features::ALL));
-        remove.push(FAST_INFO.into());
+        remove.push(FAST_INFO_KEY.clone());
     } else if dirty.fast {
-        set.insert(FAST_INFO.into(), to_bytes(&PgFastInfo::from(parts.info), features::ALL));
+        set.insert(FAST_INFO_KEY.clone(), encode_fast_info(parts.info));
     }
     if dirty.big {
         set.insert(BIG_INFO.into(), to_bytes(parts.past, features::ALL));
@@ -217,4 +229,14 @@ pub fn read(id: SpgId, store: &dyn ObjectRead) -> Result<Stored, LoadError> {
     }
     let log = PgLog::new(info.log_tail, info.last_update, entries, dups);
     Ok(Stored { deleting, epoch, info, past, log, missing: Missing::from_items(missing) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fast_info_fills_its_buffer_exactly() {
+        assert_eq!(encode_fast_info(&PgInfo::default()).len(), FAST_INFO_BYTES);
+    }
 }
