@@ -20,7 +20,7 @@ use crate::lease::Leases;
 use crate::log::PgLog;
 use crate::missing::Missing;
 use crate::object::ObjectContexts;
-use crate::persist::{self, Dirty};
+use crate::persist::{self, Dirty, EncodedEntry};
 use crate::reads::Reads;
 use crate::replicated::Piece;
 use crate::reserve::Forced;
@@ -222,6 +222,11 @@ impl PgCopy {
     }
 
     pub fn write_metadata(&mut self) {
+        self.write_metadata_with(None);
+    }
+
+    /// As [`Self::write_metadata`], for a write whose log entry is already encoded.
+    pub fn write_metadata_with(&mut self, encoded: Option<EncodedEntry>) {
         let mut dirty = std::mem::take(&mut self.dirty);
         // The small record has no place for the log's tail.
         dirty.info |= self.info.log_tail != self.log.tail;
@@ -245,7 +250,7 @@ impl PgCopy {
             log: &mut self.log,
             missing: &mut self.missing,
         };
-        persist::write(dirty, parts, &mut self.txn);
+        persist::write_with(dirty, parts, encoded, &mut self.txn);
     }
 
     /// Removes objects from the store that divergent writes created.

@@ -22,8 +22,8 @@ use denc::{ByteStr, Decode, Decoder, Encoder, to_bytes};
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use sorted::SortedMap;
 use types::{
-    Epoch, GHObject, HObject, LogDup, LogEntry, MissingItem, ObjectStatSum, PastIntervals, PgFastInfo, PgInfo, SpgId,
-    features,
+    EVersion, Epoch, GHObject, HObject, LogDup, LogEntry, MissingItem, ObjectStatSum, PastIntervals, PgFastInfo,
+    PgInfo, SpgId, features,
 };
 
 use crate::log::{PgLog, dup_key, entry_key};
@@ -68,6 +68,22 @@ pub struct Parts<'a> {
     pub missing: &'a mut Missing,
 }
 
+/// An entry of the log whose encoding is at hand, because it travels between OSDs in the form in which it is stored.
+#[derive(Debug)]
+pub struct EncodedEntry {
+    version: EVersion,
+    bytes: Bytes,
+}
+
+impl EncodedEntry {
+    /// The entry of a write that has only one, as nearly all have. `list` is the encoding of `entries`.
+    pub fn only_one(entries: &[LogEntry], list: &Bytes) -> Option<Self> {
+        const COUNT_BYTES: usize = 4;
+        let [entry] = entries else { return None };
+        Some(Self { version: entry.version, bytes: list.slice(COUNT_BYTES..) })
+    }
+}
+
 fn pgmeta(id: SpgId) -> (Coll, GHObject) {
     (Coll::Pg(id), GHObject::pgmeta(id.pgid))
 }
@@ -107,6 +123,11 @@ pub fn fits_fast_info(written: &ObjectStatSum, now: &ObjectStatSum) -> bool {
 
 /// Appends to `txn` what has changed.
 pub fn write(dirty: Dirty, parts: Parts<'_>, txn: &mut Transaction) {
+    write_with(dirty, parts, None, txn);
+}
+
+/// As [`write()`], but does not encode the entry `encoded` again.
+pub fn write_with(dirty: Dirty, parts: Parts<'_>, mut encoded: Option<EncodedEntry>, txn: &mut Transaction) {
     let mut set: SortedMap<ByteStr, Bytes> = SortedMap::new();
     let mut remove: Vec<ByteStr> = Vec::new();
     if dirty.info || dirty.big {
@@ -122,7 +143,10 @@ pub fn write(dirty: Dirty, parts: Parts<'_>, txn: &mut Transaction) {
         set.insert(EPOCH.into(), to_bytes(&parts.epoch, features::ALL));
     }
     let changes = parts.log.take_changes();
-    set.extend(changes.set.iter().map(|e| (entry_key(e.version), to_bytes(*e, features::ALL))));
+    set.extend(changes.set.iter().map(|e| {
+        let known = encoded.take_if(|known| known.version == e.version);
+        (entry_key(e.version), known.map_or_else(|| to_bytes(*e, features::ALL), |known| known.bytes))
+    }));
     set.extend(changes.set_dups.iter().map(|d| (dup_key((d.version, d.reqid)), to_bytes(*d, features::ALL))));
     remove.extend(changes.remove);
     let (missing, found) = parts.missing.take_changes();
@@ -238,5 +262,28 @@ mod tests {
     #[test]
     fn the_fast_info_fills_its_buffer_exactly() {
         assert_eq!(encode_fast_info(&PgInfo::default()).len(), FAST_INFO_BYTES);
+    }
+
+    #[test]
+    fn the_same_is_stored_whether_or_not_an_entry_comes_encoded() {
+        let entry = |v| LogEntry { version: EVersion::new(1, v), user_version: v, ..LogEntry::default() };
+        let entries = [entry(1), entry(2), entry(3)];
+        let stored = |encoded: Option<EncodedEntry>| {
+            let (info, past) = (PgInfo::default(), PastIntervals::default());
+            let (mut log, mut missing) = (PgLog::default(), Missing::from_items(BTreeMap::new()));
+            for e in &entries {
+                log.append(e.clone());
+            }
+            let id = SpgId::default();
+            let parts = Parts { id, epoch: 1, info: &info, past: &past, log: &mut log, missing: &mut missing };
+            let mut txn = Transaction::new();
+            write_with(Dirty::default(), parts, encoded, &mut txn);
+            txn
+        };
+        for sent in [vec![entry(2)], vec![entry(4)], entries.to_vec(), Vec::new()] {
+            let encoded = EncodedEntry::only_one(&sent, &to_bytes(&sent, features::ALL));
+            assert_eq!(encoded.is_some(), sent.len() == 1);
+            assert_eq!(stored(encoded), stored(None));
+        }
     }
 }

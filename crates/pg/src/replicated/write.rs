@@ -21,6 +21,7 @@ use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
 use crate::injected_bugs::{self, Bug};
 use crate::ops::WriteSet;
+use crate::persist::EncodedEntry;
 use crate::primary::Primary;
 use crate::replica::Replica;
 use crate::space::space_needed;
@@ -205,12 +206,13 @@ impl Primary {
         let (version, poid) = (last.version, last.soid.clone());
         let creates = last.is_update() && last.prior_version.is_zero();
         let (entries, data) = (encode_entries(&ws.log), to_bytes(&ws.txn, features::ALL));
+        let encoded = EncodedEntry::only_one(&ws.log, &entries);
         let sent = Sent { reqid, poid, creates, entries, data };
         let need = if env.space.is_low() { space_needed(env.store, pg.coll(), &ws.txn) } else { 0 };
         self.log_write(pg, env, ws.log, ws.contexts, &ws.stats);
         pg.txn.append(ws.txn);
         pg.dirty.fast = true;
-        pg.write_metadata();
+        pg.write_metadata_with(encoded);
         let tid = self.repops.next_tid();
         pg.then.push(OnCommit::RepOp { reset: pg.last_peering_reset, tid });
         pg.submit(env);
@@ -328,6 +330,7 @@ impl Replica {
         pg.leave_out_lost(env, &mut txn, |soid| self.is_on_its_way(pg, soid));
         pg.dirty.info |= pg.note_started();
         pg.note_lost(&m, &entries);
+        let encoded = EncodedEntry::only_one(&entries, &m.log_entries);
         let first = entries.first().map(|e| e.version);
         for entry in entries {
             // Empty: backfill will bring the object.
@@ -341,7 +344,7 @@ impl Replica {
         pg.log.trim(m.pg_trim_to.min(pg.info.last_update), env.cfg.pg_log_dups_tracked);
         pg.txn.append(txn);
         pg.dirty.fast = true;
-        pg.write_metadata();
+        pg.write_metadata_with(encoded);
         let after = pg.submit(env);
         self.written.extend(first.map(|version| (after, version)));
         self.reply_repop(pg, env, (from, tid), (m.map_epoch, m.min_epoch), m.reqid, after);
