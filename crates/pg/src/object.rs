@@ -124,9 +124,9 @@ impl ObjectContexts {
         if self.slots.get(soid).is_none_or(|s| s.context.is_none()) {
             self.make_room();
             let context = read_context(store, coll, soid)?;
-            self.slots.entry(soid.clone()).or_default().context = Some(context);
+            return Ok(self.slots.entry(soid.clone()).or_default().context.insert(context));
         }
-        Ok(self.slots.get_mut(soid).and_then(|s| s.context.as_mut()).expect("just put there"))
+        Ok(self.slots.get_mut(soid).and_then(|s| s.context.as_mut()).expect("it was just found"))
     }
 
     /// The context if it is here.
