@@ -78,3 +78,31 @@ def our_rbd_heeds_the_compression_hint_of_the_pool(t):
     t.clients.run('rbd', 'config', 'pool', 'set', pool, 'rbd_compression_hint', 'compressible')
     t.clients.run(t.binary, 'rbd', '-p', pool, 'import', '-', 'image', data=data)
     wait_for(t, pool, lambda used, under: under >= 3 * len(data) > used)
+
+
+@test
+def data_that_misses_the_required_ratio_is_stored_as_it_is(t):
+    pool = t.pool(pgs=1)
+    t.clients.ceph('osd', 'pool', 'set', pool, 'compression_mode', 'force')
+    # In one PG, figures that include the second object include the first. The sizes tell which was compressed.
+    for ratio, size in (('0.1', 2 * MIB), ('0.7', MIB)):
+        data = text(size // 64, 7)
+        t.clients.ceph('osd', 'pool', 'set', pool, 'compression_required_ratio', ratio)
+        t.clients.rados('-p', pool, 'put', ratio, '-', data=data)
+        assert t.clients.rados('-p', pool, 'get', ratio, '-').out == data
+    used, was = wait_for(t, pool, lambda _, was: was >= COPIES * MIB)
+    assert was == COPIES * MIB and used <= was * 0.7, (used, was)
+
+
+@test
+def data_is_compressed_in_pieces_of_the_minimum_blob_size(t):
+    pool, data = t.pool(), b'spirula\n' * (MIB // 8)
+    t.clients.ceph('osd', 'pool', 'set', pool, 'compression_mode', 'force')
+    t.clients.ceph('osd', 'pool', 'set', pool, 'compression_algorithm', 'zstd')
+    for blob_size in (8192, 32768, 131072):
+        t.clients.ceph('osd', 'pool', 'set', pool, 'compression_min_blob_size', blob_size)
+        t.clients.rados('-p', pool, 'put', 'o', '-', data=data)
+        assert t.clients.rados('-p', pool, 'get', 'o', '-').out == data
+        # Each piece of this data fits in one block of 4 KiB.
+        want = (COPIES * len(data) // blob_size * 4096, COPIES * len(data))
+        wait_for(t, pool, lambda *figures: figures == want)
