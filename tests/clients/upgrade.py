@@ -1,6 +1,8 @@
 #!/usr/bin/python3
 """A cluster of the first release is upgraded while clients write, and every acknowledged operation is counted.
 
+The first release must also refuse the stores that this one has opened.
+
     upgrade.py [--spirula BINARY] [--old BINARY] [--mons 1,3]
 
 The old program is built from the git history, once, into the target folder. Without that commit, the test says so and
@@ -10,6 +12,7 @@ exits with 77. The load and its check are those of `crash.py`.
 from __future__ import annotations
 
 import argparse
+import hashlib
 import os
 import re
 import signal
@@ -139,6 +142,35 @@ def upgrade(old: str, new: str, mons: int) -> None:
         assert "all running daemons" in again.text, again
 
 
+def contents(folder: Path) -> dict[Path, str]:
+    """A checksum of each file."""
+    found = {}
+    for path in filter(Path.is_file, folder.rglob("*")):
+        with path.open("rb") as file:
+            found[path] = hashlib.file_digest(file, "sha1").hexdigest()
+    return found
+
+
+def going_back_is_refused(old: str, new: str) -> None:
+    """The old program refuses stores that the new one has opened, in one line, and leaves them as they are."""
+    print("going back", flush=True)
+    with Cluster(old, ["--osd-size", "1G"]) as cluster:
+        cluster.pool("p")
+        cluster.rados("-p", "p", "put", "o", "-", data=b"data" * 100000)
+        cluster.down()
+        cluster.binary = new
+        cluster.up()
+        for daemon in ("osd.0", "mon.a"):
+            cluster.stop(daemon)
+            before = contents(Path(cluster.dir, daemon))
+            refused = run([old, "start", daemon, "--dir", cluster.dir])
+            assert refused.rc == 1 and len(refused.errors.splitlines()) == 1, refused
+            assert re.search(rf"{daemon}.*the store has format \d+.*use the version", refused.errors), refused
+            assert before and contents(Path(cluster.dir, daemon)) == before, f"the files of {daemon} were changed"
+            cluster.start(daemon)
+        assert cluster.rados("-p", "p", "get", "o", "-").out == b"data" * 100000
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--spirula", default=default_binary(), type=os.path.abspath)
@@ -149,6 +181,7 @@ def main() -> int:
     if not old:
         print(f"skipped: the git history does not have {OLD}, the first release")
         return 77
+    going_back_is_refused(old, args.spirula)
     for mons in args.mons.split(","):
         upgrade(old, args.spirula, int(mons))
     return 0
