@@ -4,8 +4,10 @@ import os
 import subprocess
 import tempfile
 
+import crash
 from cluster import Cluster, run
 from run import Skip
+from upgrade import Load
 
 TESTS = []
 MIB = 1 << 20
@@ -47,7 +49,7 @@ class Disks:
         self.loops.append(made.text.strip())
         return self.loops[-1]
 
-    def grow(self, name: str, device: str, size: int) -> None:
+    def resize(self, name: str, device: str, size: int) -> None:
         os.truncate(self.file(name), size)
         if device in self.loops:
             subprocess.run(['losetup', '--set-capacity', device], check=True)
@@ -112,7 +114,7 @@ def an_osd_moves_to_a_whole_disk_that_grows_and_gets_free_space_back(t):
         c.stop('osd.0')
         assert 'no problems found' in c.store('fsck', '--dir', c.osd(0)).text
         one_line(c.store('mkfs', '--dir', c.osd(9), '--block', block, rc=1), block, 'the store of osd.0')
-        disks.grow('block', block, 2048 * MIB)
+        disks.resize('block', block, 2048 * MIB)
         c.start('osd.0')
         c.wait_clean()
         c.wait('the new size', lambda: c.size(0) == (2048 + 128) * MIB)
@@ -171,6 +173,29 @@ def an_osd_whose_device_shrank_or_is_taken_says_so_in_one_line_and_has_all_data_
         c.kill('osd.0')
         c.check(range(20))
         c.start('osd.0')
+
+
+@test
+def an_osd_whose_device_shrinks_while_clients_write_names_it_and_no_write_is_lost(t):
+    with Disks() as disks, Lab(t.binary, ['--osd-size', '1G']) as c:
+        disk = disks.make('disk', 512 * MIB)
+        if disk not in disks.loops:
+            raise Skip('needs loop devices')
+        c.stop('osd.0')
+        os.rename(os.path.join(c.osd(0), 'store'), os.path.join(c.folder, 'old'))
+        c.store('mkfs', '--dir', c.osd(0), '--block', disk)
+        c.start('osd.0')
+        c.pool(crash.POOL)
+        c.wait_clean()
+        load = Load(c)
+        load.goes_on()
+        disks.resize('disk', disk, MIB)
+        c.wait('osd.0 to end', lambda: 'osd.0' not in c.pids())
+        load.goes_on()
+        load.end()
+        one_line(c.start('osd.0', rc=1), disk, 'has shrunk')
+        failures = [line for line in c.log('osd.0').splitlines() if 'the store failed' in line]
+        assert len(failures) == 1 and disk in failures[0], failures
 
 
 @test
