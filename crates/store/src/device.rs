@@ -333,7 +333,11 @@ impl FileDevice {
 
     fn guarded(&self, off: u64, len: usize, is_direct: bool, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         match self.disk {
-            Some(disk::Kind::Block) => self.guard.write(off, len, is_direct, write),
+            Some(disk::Kind::Block) => self.guard.write(off, len, is_direct, write).map_err(|e| {
+                // Linux says that there is no space left.
+                let end = off + len as u64;
+                if disk::len(&self.file).is_ok_and(|now| now < end) { self.ends_early(end) } else { e }
+            }),
             _ => write(),
         }
     }
