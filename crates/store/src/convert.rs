@@ -1,13 +1,14 @@
 //! Moves the metadata of a store of format 2 or 3 from `redb` to a tree.
 //!
 //! The tree is written beside `kv`, as `kv.new`, and replaces it when it is complete and durable. A crash before leaves
-//! the old file, and the next start begins again. Without enough space, the store keeps what it has, which works as well.
+//! the old file, and the next start continues the copy. Only its name says that a tree is complete, so `kv.new` is never
+//! renamed unless this process has finished it. Without enough space, the store keeps what it has, which works as well.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::device::{BlockDevice, Devices, FileDevice};
 use crate::kv;
@@ -20,7 +21,10 @@ use crate::tree::TreeBase;
 
 const NEW: &str = "kv.new";
 
-/// A conversion that has written nothing for this long hangs, or was interrupted. Before it writes, it checks the old
+/// The space that a conversion leaves for the log.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// A conversion that has not touched its file for this long hangs, or was interrupted. Before it writes, it checks the old
 /// metadata, which can take minutes.
 const STALLED: Duration = Duration::from_secs(10 * 60);
 
@@ -38,43 +42,57 @@ pub fn converted_bytes(dir: &Path) -> Option<u64> {
 /// If the store is damaged, or a file cannot be written. Whatever happens, the store is whole.
 pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result<(), OpenError> {
     let new = dir.join(NEW);
-    match fs::remove_file(&new) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e.into()),
-        _ => {}
-    }
     if !kv::has_redb(&*devices.kv)? {
-        return Ok(());
+        return Ok(remove(&new)?);
     }
+    let open = || FileDevice::open(&new, true);
+    let device: Arc<dyn BlockDevice> = Arc::new(open().or_else(|_| remove(&new).and_then(|()| open()))?);
     let name = dir.display();
     let size = devices.kv.allocated();
     let free = devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.free);
-    // A tree is smaller. What is left over is for the log.
-    if free.is_some_and(|free| free < size + (64 << 20)) {
+    // A tree is smaller. What an earlier start has written either becomes part of it, or is freed first.
+    if free.is_some_and(|free| free + device.allocated() < size + SPARE_BYTES) {
         tracing::warn!("{name}: its metadata stays in the old format, because converting it takes {} MiB", size >> 20);
-        return Ok(());
+        return Ok(remove(&new)?);
     }
     tracing::info!("{name}: converting its metadata ({} KiB)", size >> 10);
-    let device: Arc<dyn BlockDevice> = Arc::new(FileDevice::open(&new, true)?);
-    let progress = |rows: u64| tracing::info!("{name}: {} million rows are converted", rows / 1_000_000);
+    // Nothing is written while rows are compared, but `converted_bytes` must see that the conversion is alive.
+    let touch = || _ = fs::File::open(&new).and_then(|file| file.set_modified(SystemTime::now()));
+    touch();
+    let progress = |rows: u64| {
+        touch();
+        tracing::info!("{name}: {} million rows are converted", rows / 1_000_000);
+    };
     let copied = copy(devices, superblock, device, &progress);
+    if let Ok(kept @ 1..) = copied {
+        tracing::info!("{name}: {kept} rows were kept from an earlier start");
+    }
     // The superblock first, so that older programs never find a file that they do not understand.
-    if let Err(e) = copied.and_then(|()| Ok(superblock.upgrade(dir)?)) {
+    if let Err(e) = copied.and_then(|_| Ok(superblock.upgrade(dir)?)) {
         tracing::warn!("{name}: its metadata stays in the old format: {e}");
         // Other stores may need the space.
-        return Ok(fs::remove_file(&new)?);
+        return Ok(remove(&new)?);
     }
     fs::rename(&new, dir.join("kv"))?;
     tracing::info!("{name}: its metadata is converted");
     Ok(())
 }
 
-/// Replays the log, and writes all rows to a tree on `to`, durably.
+/// Removes a file, if it exists.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// Replays the log, and writes all rows to a tree on `to`, durably. Returns how many of them it had already.
 fn copy(
     devices: &Devices,
     superblock: &Superblock,
     to: Arc<dyn BlockDevice>,
     progress: &dyn Fn(u64),
-) -> Result<(), OpenError> {
+) -> Result<u64, OpenError> {
     let base = kv::open_verified(devices.kv.clone(), Options::default().kv_cache_bytes)?;
     recover(devices, &*base, superblock)?;
     let Claimed { alloc, space, .. } = claim_blocks(&Layers::over(base.clone()), superblock.size)?;
@@ -90,7 +108,7 @@ mod tests {
     use types::GHObject;
 
     use super::*;
-    use crate::device::others;
+    use crate::device::{Access, others};
     use crate::kv::KvError;
     use crate::sim::{CrashLoss, SimDisk};
     use crate::{Store, fsck};
@@ -171,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_power_failure_at_any_step_leaves_the_old_metadata_or_a_complete_tree() {
+    fn a_power_failure_at_any_step_leaves_the_old_metadata_and_the_next_start_continues_the_copy() {
         let old = Old::new("power");
         let (superblock, start) = (Superblock::read(&old.0).unwrap(), SimDisk::new());
         for (name, device) in [("block", &start.block), ("wal", &start.wal), ("kv", &start.kv)] {
@@ -202,6 +220,46 @@ mod tests {
             !is_copied
         });
         assert!(failures.count() > 10);
+
+        // The same for each step of writing the tree.
+        let whole = SimDisk::new();
+        copy(&crash(&start, CrashLoss::All).devices(), &superblock, whole.kv.clone(), &|_| ()).unwrap();
+        let mut durable_rows = Vec::new();
+        for ops in 0..=whole.ops() {
+            let (disk, new) = (crash(&start, CrashLoss::All), SimDisk::new());
+            new.fail_after(Some(ops));
+            assert_eq!(copy(&disk.devices(), &superblock, new.kv.clone(), &|_| ()).is_ok(), ops == whole.ops());
+            let [least, more @ ..] = [CrashLoss::All, CrashLoss::Random, CrashLoss::None].map(|lost| {
+                let (disk, new) = (crash(&disk, lost), crash(&new, lost));
+                let kept = copy(&disk.devices(), &superblock, new.kv.clone(), &|_| ()).unwrap();
+                assert!(kept == 0 || new.kv.bytes_written() < whole.kv.bytes_written(), "after {ops} writes");
+                let kv = crash(&new, CrashLoss::All).kv;
+                let converted = Devices { kv, ..crash(&disk, CrashLoss::All).devices() };
+                assert!(found(converted) == expected, "after {ops} writes, {lost:?} lost");
+                kept
+            });
+            assert!(more.iter().all(|kept| *kept >= least), "after {ops} writes");
+            durable_rows.push(least);
+        }
+        durable_rows.dedup();
+        assert!(durable_rows.is_sorted() && durable_rows.len() > 3, "each commit saves more: {durable_rows:?}");
+    }
+
+    #[test]
+    fn a_store_is_converted_only_if_there_is_space_and_what_was_written_before_counts() {
+        let expected = contents(&Old::new("space").open().unwrap());
+        for has_space in [false, true] {
+            let old = Old::new("space");
+            fs::write(old.0.join(NEW), vec![1_u8; 1 << 20]).unwrap();
+            let written = FileDevice::open(&old.0.join(NEW), false).unwrap().allocated();
+            let files = Devices::open_files(&old.0, Access::Write).unwrap();
+            let missing = if has_space { written / 2 } else { written * 2 };
+            let (disk, _) = SimDisk::within(files.kv.allocated() + SPARE_BYTES - missing);
+            let devices = Devices { volume: disk.devices().volume, ..files };
+            convert(&old.0, &devices, &Superblock::read(&old.0).unwrap()).unwrap();
+            assert_eq!((old.has_tree(), old.0.join(NEW).exists()), (has_space, false));
+            assert!(contents(&Store::open_read_only(&old.0, Options::default()).unwrap()) == expected);
+        }
     }
 
     #[test]

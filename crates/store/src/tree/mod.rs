@@ -19,6 +19,7 @@
 
 mod cache;
 mod cells;
+mod copy;
 mod dropped;
 mod filter;
 mod index;
@@ -234,37 +235,6 @@ impl TreeBase {
             _ => damaged(&e.to_string()),
         })?;
         Ok((version, (blob, crc)))
-    }
-
-    /// A new tree with the rows of another base. Calls `progress` with every million rows.
-    ///
-    /// # Errors
-    /// If one cannot be read, or the other one written.
-    pub fn copy(
-        device: Arc<dyn BlockDevice>,
-        from: &dyn KvBase,
-        used: &Bitmap,
-        space: &Space,
-        progress: &dyn Fn(u64),
-    ) -> Result<(), KvError> {
-        let base = Self::open(device, 0)?;
-        let mut writer = base.lock();
-        let mut run = RunBuilder::compressing();
-        let mut rows: u64 = 0;
-        for table in Table::ALL {
-            // No key begins with 16 bytes of 0xff: the first ones hold a small number.
-            for row in from.range(table, &[], &[0xff; 16])? {
-                let (key, value) = row?;
-                run.push(&mut writer, &tree_key(table, &key), Some(&value))?;
-                rows += 1;
-                if rows.is_multiple_of(1_000_000) {
-                    progress(rows);
-                }
-            }
-        }
-        let run = run.finish(&mut writer)?;
-        let version = Version { mark: from.mark()?, runs: vec![run], ..Version::default() };
-        writer.commit_usage(version, used, space)
     }
 
     /// Whether damage was found when the tree was last open.
