@@ -1,9 +1,11 @@
 //! The OSD's entries for the cluster log, kept until the monitors acknowledge them.
 
+use std::collections::BTreeMap;
+
 use messages::{AuthName, ClogEntry, ClogLevel, MLog, Paxos};
 use monclient::MonClient;
 use node::{Level, Now, Output};
-use types::EntityName;
+use types::{EntityName, Epoch, OsdId};
 
 use crate::Setup;
 
@@ -14,6 +16,8 @@ pub struct ClusterLog {
     next_seq: u64,
     /// The last entry that was sent in this session.
     sent: u64,
+    /// OSDs that were reported for lost writes, and the epoch in which they had come up.
+    pub(crate) lost_writes: BTreeMap<OsdId, Epoch>,
 }
 
 /// With more entries than this, the oldest are dropped.
@@ -46,6 +50,13 @@ impl ClusterLog {
         self.add(now, Level::Warn, msg);
     }
 
+    /// Reports that an OSD has lost writes, once for each time that it comes up.
+    pub(crate) fn lost_writes(&mut self, now: Now, osd: OsdId, up_from: Epoch, msg: String) {
+        if self.lost_writes.insert(osd, up_from) != Some(up_from) {
+            self.add(now, Level::Error, msg);
+        }
+    }
+
     /// The next flush sends all entries again, as the last session may have lost them.
     pub(crate) fn resend(&mut self) {
         self.sent = 0;
@@ -75,5 +86,21 @@ impl ClusterLog {
         if !entries.is_empty() {
             mon.send(MLog { paxos: Paxos::default(), fsid: setup.fsid, entries }, out);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_writes_are_reported_once_for_each_osd_and_restart() {
+        let now = Now { mono: std::time::Duration::ZERO, wall: types::UTime::default() };
+        let mut log = ClusterLog::default();
+        for (osd, up_from, text) in [(1, 7, "first"), (2, 7, "other OSD"), (1, 7, "other PG"), (1, 9, "restart")] {
+            log.lost_writes(now, osd, up_from, text.to_owned());
+        }
+        let lines: Vec<&str> = log.entries.iter().map(|e| e.msg.as_str()).collect();
+        assert_eq!(lines, ["first", "other OSD", "restart"]);
     }
 }

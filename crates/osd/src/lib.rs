@@ -256,6 +256,11 @@ impl Osd {
         self.scrubs.repaired()
     }
 
+    /// The OSDs that this one has reported for lost writes since it started.
+    pub fn reported_for_lost_writes(&self) -> Vec<OsdId> {
+        self.cluster_log.lost_writes.keys().copied().collect()
+    }
+
     /// The epoch of the newest map here, for tests and tools.
     pub fn map_epoch(&self) -> Epoch {
         self.epoch()

@@ -112,6 +112,7 @@ impl Osd {
             PgOutput::MergeOff => self.merges.forget(id.pgid),
             PgOutput::Log { level, text } => cx.log(level, text),
             PgOutput::ClusterLog { level, text } => self.cluster_log.add(cx.now, level, text),
+            PgOutput::LostWrites { osd, up_from, text } => self.cluster_log.lost_writes(cx.now, osd, up_from, text),
             PgOutput::ReserveLocal { priority } => self.slots.local.request(id, priority),
             PgOutput::UpdateLocal { priority } => self.slots.local.update(id, priority),
             PgOutput::CancelLocal => self.slots.local.cancel(id),

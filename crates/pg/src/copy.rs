@@ -18,6 +18,7 @@ use crate::env::Env;
 use crate::interval::{UpActing, members};
 use crate::lease::Leases;
 use crate::log::PgLog;
+use crate::lost_writes::Confirmed;
 use crate::missing::Missing;
 use crate::object::ObjectContexts;
 use crate::persist::{self, Dirty, EncodedEntry};
@@ -89,6 +90,8 @@ pub(crate) struct PgCopy {
     pub last_peering_reset: Epoch,
     /// All writes up to this one are on disk on every member; a replica knows that from its primary.
     pub last_update_ondisk: EVersion,
+    /// What the other members of earlier intervals had on disk.
+    pub confirmed: SortedMap<OsdId, Confirmed>,
     pub leases: Leases,
     pub contexts: ObjectContexts,
     pub watches: Watches,
@@ -139,6 +142,7 @@ impl PgCopy {
             waiting_for_map: VecDeque::new(),
             last_peering_reset: env.map.epoch,
             last_update_ondisk: EVersion::ZERO,
+            confirmed: SortedMap::new(),
             leases: Leases::default(),
             contexts: ObjectContexts::default(),
             watches: Watches::default(),

@@ -155,6 +155,13 @@ pub enum PgOutput {
         level: Level,
         text: String,
     },
+    /// An OSD that came up in `up_from` lacks writes that it had confirmed. Many PGs may say so; the cluster log gets
+    /// the text of the first.
+    LostWrites {
+        osd: OsdId,
+        up_from: Epoch,
+        text: String,
+    },
     /// A slot of `osd_max_backfills` on this OSD; `Pg::local_reserved` follows when it is ours, and
     /// `Pg::local_preempted` if it is taken back.
     ReserveLocal {

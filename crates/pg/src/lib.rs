@@ -42,6 +42,7 @@ mod lease;
 mod log;
 mod log_write;
 mod lost;
+mod lost_writes;
 mod maps;
 mod merge_log;
 mod merge_pg;

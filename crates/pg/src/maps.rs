@@ -71,6 +71,7 @@ impl Pg {
     fn start_interval(&mut self, env: &mut Env, last: &OsdMap, next: UpActing) {
         let was_primary = self.pg.leads();
         let same_primary = next.acting_primary == self.pg.ua.acting_primary;
+        self.note_confirmed(last, &next);
         let ended = self.pg.note_interval(last, next);
         let leads = self.pg.leads();
         self.pg.leases.new_interval(&self.pg.ua, leads, env.now.mono, ended, &mut self.pg.info.history);

@@ -9,7 +9,7 @@ use crate::client::{Mix, Snaps};
 use crate::cluster::{Cluster, Plan, PoolPlan};
 use crate::faults::Faults;
 use crate::history::Counts;
-use crate::invariants::scrubs;
+use crate::invariants::{lost_writes, scrubs};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use crate::world::FaultRates;
@@ -223,6 +223,7 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
     }
     c.settle();
     scrubs::found_nothing(&c.world);
+    lost_writes::none_reported(&c.world);
     if snaps != Snaps::None || copies.is_some() {
         c.remove_snapshots();
         c.wait_trimmed();

@@ -122,6 +122,7 @@ impl Primary {
         if !pg.is_this_life(from, sent) {
             return false;
         }
+        pg.check_confirmed(env, from, info);
         let is_new = self.peers.info.insert(from, info.clone()).is_none();
         self.peers.might_have_unfound.insert(from);
         pg.update_history(env, &info.history);

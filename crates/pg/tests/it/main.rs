@@ -396,6 +396,16 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.settle();
         }
         ["request", verb] => c.scrub(verb),
+        ["save_disk", osd] => {
+            let host = c.hosts.get_mut(&num(osd)).expect("an OSD");
+            host.saved.clone_from(&host.durable);
+        }
+        // The disk of a killed OSD is as at `save_disk`, or empty without that.
+        ["revert_disk", osd] => {
+            let host = c.hosts.get_mut(&num(osd)).expect("an OSD");
+            host.durable.clone_from(&host.saved);
+            host.live.clone_from(&host.saved);
+        }
         ["stash", osd, name] => c.stash(num(osd), name),
         // A disk loses the writes since `stash`.
         ["restore", osd, name] => c.restore(num(osd), name),
@@ -548,6 +558,7 @@ cases!(
     splitting,
     lease,
     lost,
+    lost_writes,
     accept_copy,
     snaps,
     backfill,

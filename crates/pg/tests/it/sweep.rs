@@ -242,6 +242,7 @@ fn play(seed: u64, osds: usize, min_size: u8, steps: usize, short_log: bool) -> 
     client.collect(&mut c);
     let state = c.state();
     assert!(state.starts_with("active+clean up"), "seed {seed}: {state}; {:?}", c.log);
+    assert!(!c.log.iter().any(|line| line.contains("has lost writes")), "seed {seed}: {:?}", c.log);
     let compared = c.compare();
     assert!(compared.contains("identical"), "seed {seed}: {compared}");
     let open: Vec<u64> = client.appends.keys().copied().filter(|t| !client.acked.contains(t)).collect();
@@ -314,6 +315,7 @@ fn give_up(seed: u64, osds: usize) {
     restore_health(&mut c);
     let state = c.state();
     assert!(state.starts_with("active+clean up"), "seed {seed}: {state}; {:?}", c.log);
+    assert!(!c.log.iter().any(|line| line.contains("has lost writes")), "seed {seed}: {:?}", c.log);
     let compared = c.compare();
     assert!(compared.contains("identical"), "seed {seed}: {compared}; {:?}", c.log);
 }

@@ -12,6 +12,7 @@ pub mod clones;
 mod durable_acks;
 mod epochs;
 mod logs;
+pub mod lost_writes;
 mod monitors;
 mod one_primary;
 pub mod replicas;

@@ -41,6 +41,8 @@ pub fn child() -> SpgId {
 pub struct Host {
     pub live: MemStore,
     pub durable: MemStore,
+    /// An earlier state of `durable`; at first the empty store.
+    pub saved: MemStore,
     /// Transactions that are not committed yet, in order.
     unsynced: VecDeque<(Token, Transaction)>,
     /// Messages that wait for a commit.
@@ -337,7 +339,7 @@ impl Cluster {
                 PgOutput::ReserveRemote { .. } => self.with_pg(osd, Pg::remote_reserved),
                 PgOutput::ReserveSnapTrim => self.with_pg(osd, Pg::snap_trim_reserved),
                 PgOutput::QueueRecovery { .. } => host.recoveries += 1,
-                PgOutput::Log { text, .. } | PgOutput::ClusterLog { text, .. } => {
+                PgOutput::Log { text, .. } | PgOutput::ClusterLog { text, .. } | PgOutput::LostWrites { text, .. } => {
                     self.log.push(format!("osd.{osd}: {text}"))
                 }
                 PgOutput::Removed => {
@@ -767,6 +769,7 @@ impl Host {
         store.apply(&mkfs).expect("a new collection");
         Self {
             live: store.clone(),
+            saved: store.clone(),
             durable: store,
             unsynced: VecDeque::new(),
             held: Vec::new(),

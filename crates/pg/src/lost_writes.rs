@@ -1,0 +1,71 @@
+//! Notices that an OSD comes back without writes that it had confirmed, as after a power failure on a disk that ignores
+//! flushes. Peering restores the writes in any case; this only tells the operator. Ceph has no such check.
+//!
+//! When an interval ends, each copy remembers the newest write that it knows all members had on disk. As a primary, it
+//! compares that with the first info that a member sends after a restart.
+//!
+//! A false alarm would cost a good disk, so doubtful cases are not reported. Nothing is stored or sent, so a loss also
+//! goes unnoticed if all copies restart together, or if the OSD that lost the writes returns as the PG's primary.
+
+use osdmap::OsdMap;
+use types::{EVersion, Epoch, OsdId, PgInfo};
+
+use crate::copy::PgCopy;
+use crate::env::{Env, PgOutput};
+use crate::interval::{UpActing, members};
+use crate::pg::Pg;
+
+/// What a member of an earlier interval had on disk.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Confirmed {
+    version: EVersion,
+    /// When that interval went active.
+    last_epoch_started: Epoch,
+    /// When the member had come up.
+    up_from: Epoch,
+}
+
+impl Pg {
+    /// The interval ends with the map `last`: remembers what its members have confirmed.
+    pub(crate) fn note_confirmed(&mut self, last: &OsdMap, next: &UpActing) {
+        // A primary sets `last_update_ondisk` as it activates, before the members have confirmed that.
+        let is_activating = self.is_primary() && !self.is_active_everywhere();
+        let pg = &mut self.pg;
+        if !next.acting.contains(&pg.whoami) {
+            // Without us, the others may go on from an older state, for example after `osd lost`.
+            return pg.confirmed.clear();
+        }
+        let (version, last_epoch_started) = (pg.last_update_ondisk, pg.info.last_epoch_started);
+        // The log of an interval with too few members may still be rewound.
+        let went_active = last_epoch_started >= pg.info.history.same_interval_since;
+        if is_activating || !went_active || version.is_zero() {
+            return;
+        }
+        for osd in members(&pg.ua.acting).filter(|osd| *osd != pg.whoami) {
+            pg.confirmed.insert(osd, Confirmed { version, last_epoch_started, up_from: last.up_from(osd) });
+        }
+    }
+}
+
+impl PgCopy {
+    /// Reports an OSD whose info, sent since it last came up, lacks writes that it had confirmed before.
+    pub(crate) fn check_confirmed(&mut self, env: &mut Env, osd: OsdId, info: &PgInfo) {
+        let up_from = self.map.up_from(osd);
+        let Some(had) = self.confirmed.get(&osd).copied().filter(|had| had.up_from < up_from) else { return };
+        self.confirmed.remove(&osd);
+        // A new disk, or a copy that was removed or is being backfilled, does not claim to have the writes.
+        let is_whole = !info.is_empty() && !info.is_incomplete();
+        // A later activation may have rewound its log on purpose.
+        let moved_on = info.last_epoch_started > had.last_epoch_started;
+        let is_lost_there = info.last_update < had.version && had.version <= self.info.last_update;
+        if is_whole && !moved_on && is_lost_there {
+            let text = format!(
+                "osd.{osd} has lost writes that it had confirmed: pg {} is at {} there, but had reached {}. The other \
+                 copies restore them. Its disk or controller ignores flushes, or an older copy of the disk or PG was \
+                 put in its place",
+                self.id.pgid, info.last_update, had.version
+            );
+            env.out.push(PgOutput::LostWrites { osd, up_from, text });
+        }
+    }
+}
