@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -44,6 +45,10 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
     let new = dir.join(NEW);
     if !kv::has_redb(&*devices.kv)? {
         return Ok(remove(&new)?);
+    }
+    // Writing through a link would destroy another file.
+    if fs::symlink_metadata(&new).is_ok_and(|found| !found.is_file() || found.nlink() > 1) {
+        remove(&new)?;
     }
     let open = || FileDevice::open(&new, true);
     let device: Arc<dyn BlockDevice> = Arc::new(open().or_else(|_| remove(&new).and_then(|()| open()))?);
@@ -243,6 +248,18 @@ mod tests {
         }
         durable_rows.dedup();
         assert!(durable_rows.is_sorted() && durable_rows.len() > 3, "each commit saves more: {durable_rows:?}");
+    }
+
+    #[test]
+    fn a_link_in_place_of_the_new_file_is_not_followed() {
+        for is_hard in [false, true] {
+            let old = Old::new("link");
+            let (other, new) = (old.0.join("other"), old.0.join(NEW));
+            fs::write(&other, "stays").unwrap();
+            if is_hard { fs::hard_link(&other, &new) } else { std::os::unix::fs::symlink(&other, &new) }.unwrap();
+            drop(old.open().unwrap());
+            assert!(old.has_tree() && fs::read(&other).unwrap() == b"stays");
+        }
     }
 
     #[test]
