@@ -40,7 +40,7 @@ pub(crate) struct Workers {
     /// What [`Self::poll`] took from there.
     first: Option<FromWorker>,
     running: usize,
-    /// The number of batches of reports that the node has not handled yet.
+    /// The number of batches of reports that the node has not handled yet, apart from those that wait for room.
     backlog: Arc<AtomicUsize>,
 }
 
