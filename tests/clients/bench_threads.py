@@ -2,7 +2,7 @@
 """4 KiB random reads from one OSD, with one thread and with two. The two take turns.
 
     cargo build --release -p spirula -p cli --bins --example read_load
-    bench_threads.py [--spirula BINARY] [--seconds 3] [--reps 10]
+    bench_threads.py [--spirula BINARY] [--seconds 3] [--reps 10] [--in-flight 64]
 
 The load comes from `examples/read_load` in the binary's folder. Prints a table in Markdown.
 """
@@ -18,7 +18,6 @@ from cluster import Cluster, default_binary, run
 POOL = 'bench'
 THREADS = (1, 2)
 CONNECTIONS = 4
-IN_FLIGHT = 256
 WITHOUT_KEYS = [f'auth_{kind}_required=none' for kind in ('cluster', 'service', 'client')]
 
 
@@ -33,9 +32,9 @@ def single_osd(binary: str, threads: int) -> Cluster:
     return Cluster(binary, ['--osds', '1', *(f'--set={setting}' for setting in settings)], fast=False)
 
 
-def measure(cluster: Cluster, seconds: int) -> Result:
+def measure(cluster: Cluster, seconds: int, in_flight: int) -> Result:
     program = os.path.join(os.path.dirname(cluster.binary), 'examples', 'read_load')
-    numbers = (seconds, CONNECTIONS, IN_FLIGHT, cluster.pids()['osd.0'])
+    numbers = (seconds, CONNECTIONS, in_flight, cluster.pids()['osd.0'])
     done = run([program, cluster.conf, POOL, *map(str, numbers)], timeout=seconds + 60)
     assert done.rc == 0, done
     return Result(*map(float, re.findall(r'([\d.]+) (?:reads/s|µs)', done.text)))
@@ -46,6 +45,7 @@ def main() -> None:
     parser.add_argument('--spirula', default=default_binary('release'))
     parser.add_argument('--seconds', type=int, default=3)
     parser.add_argument('--reps', type=int, default=10)
+    parser.add_argument('--in-flight', type=int, default=64, help='reads on each connection')
     args = parser.parse_args()
     results: dict[int, list[Result]] = {threads: [] for threads in THREADS}
     with contextlib.ExitStack() as stack:
@@ -55,7 +55,7 @@ def main() -> None:
             cluster.wait_clean()
         for rep in range(args.reps):
             for threads in sorted(THREADS, reverse=rep % 2 == 1):
-                results[threads].append(measure(clusters[threads], args.seconds))
+                results[threads].append(measure(clusters[threads], args.seconds, args.in_flight))
     print('| threads | reads per second | lowest | highest | ratio | OSD CPU a read | client CPU a read |')
     print('|---:|---:|---:|---:|---:|---:|---:|')
     alone = statistics.median(result.rate for result in results[1])

@@ -223,11 +223,11 @@ impl WorkerThread {
     /// Passes on what has arrived, so that the node can begin with it.
     fn report(&mut self) {
         if let Some(mut reports) = self.worker.take_reports() {
-            // A node without work would only wait for this thread, so it reads the rest itself.
+            // The node reads the rest itself as soon as it has no other work, or this thread has answers to send.
             let backlog = &self.driver.backlog;
             reports.read_ahead(|coll, oid, off, len| {
-                let is_node_busy = backlog.load(Ordering::Relaxed) > 0;
-                is_node_busy.then(|| self.store.try_read(coll, oid, off, len))?
+                let is_worth_it = backlog.load(Ordering::Relaxed) > 0 && self.inbox.is_empty();
+                is_worth_it.then(|| self.store.try_read(coll, oid, off, len))?
             });
             backlog.fetch_add(1, Ordering::Relaxed);
             // Fails if the driver has ended.
