@@ -2,7 +2,7 @@
 """4 KiB random reads from one OSD, with one thread and with two. The two take turns.
 
     cargo build --release -p spirula -p cli --bins --example read_load
-    bench_threads.py [--spirula BINARY] [--seconds 3] [--reps 10] [--in-flight 64]
+    bench_threads.py [--spirula BINARY] [--seconds 3] [--reps 10] [--in-flight 256]
 
 The load comes from `examples/read_load` in the binary's folder. Prints a table in Markdown.
 """
@@ -45,7 +45,7 @@ def main() -> None:
     parser.add_argument('--spirula', default=default_binary('release'))
     parser.add_argument('--seconds', type=int, default=3)
     parser.add_argument('--reps', type=int, default=10)
-    parser.add_argument('--in-flight', type=int, default=64, help='reads on each connection')
+    parser.add_argument('--in-flight', type=int, default=256, help='reads on each connection')
     args = parser.parse_args()
     results: dict[int, list[Result]] = {threads: [] for threads in THREADS}
     with contextlib.ExitStack() as stack:
