@@ -59,7 +59,9 @@ ATTACKS = dict(
 
 def listening(cluster):
     """(daemon, port) of every TCP port at which a daemon of the cluster listens for Ceph's clients, from /proc."""
-    http = {int(uri.rstrip('/').rsplit(':', 1)[1]) for uri in cluster.json('mgr', 'services').values()}
+    # A new cluster's dashboard listens a moment before it is listed.
+    services = cluster.wait('the dashboard to be listed', lambda: cluster.json('mgr', 'services'))
+    http = {int(uri.rstrip('/').rsplit(':', 1)[1]) for uri in services.values()}
     inodes = {}
     for daemon, pid in cluster.pids().items():
         for fd in os.listdir('/proc/%d/fd' % pid):

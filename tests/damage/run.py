@@ -248,7 +248,7 @@ def by_word(case, damage):
         return '`pg deep-scrub`', named, 'NOT REPAIRED: explain names no command', 0, case.right()
     words = told[0].split()[1:]
     asked = subprocess.run(['ceph', '-c', case.lab.conf, *words], capture_output=True, text=True)
-    if asked.returncode != 1 or 'clone 1 of 65536 bytes for snapshots 1' not in asked.stderr:
+    if asked.returncode != 1 or 'clone 1 with 65536 bytes for snapshots 1' not in asked.stderr:
         return '`pg deep-scrub`', named, 'NOT REPAIRED: it does not ask: ' + asked.stderr, 0, case.right()
     case.lab.ceph(*words, '--yes-i-really-mean-it')
     clean = case.lab.wait(lambda: case.lab.pg(case.pgid)['state'] == 'active+clean', 30)
