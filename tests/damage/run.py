@@ -438,14 +438,14 @@ def by_slowness(fault):
         # What a person would do: the first thing that is called safe.
         advice = next(x['command'] for x in named['commands'] if x['safe'] == 'yes')
         tool, *words = advice.split()
-        lab.ceph(*words) if tool == 'ceph' else lab.sh(lab.spirula, *words, '--dir', lab.dir)
+        lab.ceph(*words) if tool == 'ceph' else lab.sh(lab.spirula, *words)
         lab.wait(lambda: not is_up(lab, osd), 30)
         after, right = slowest(3), case.right()
         lab.ceph('config', 'rm', 'osd', 'osd_op_complaint_time')
         state, right = comes_back(case, torn, right)
         found = '`spirula explain`' + (', SLOW_OPS' if health else '')
         ok = state == 'active+clean' and after < slow / 4
-        repaired = f'`{advice}`, as `explain` says' + ('' if ok else f' NOT REPAIRED ({usual:.2f} s before): {state}')
+        repaired = f'`{advice.split(" --dir")[0]}`, as `explain` says' + ('' if ok else f' NOT REPAIRED ({usual:.2f} s before): {state}')
         return found, 'the slow disk', repaired, took, right
     return play
 
