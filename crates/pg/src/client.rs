@@ -576,8 +576,8 @@ impl Primary {
         // Clients look up blocked ops by the head of the object, whichever clone an op needs: a backoff for a clone
         // would never be lifted.
         if hold_back && soid.is_head() && op.knows_backoff() {
-            self.recover_now(pg, env, &soid);
-            return pg.back_off_object(env, &op, soid);
+            pg.back_off_object(env, &op, soid.clone());
+            return self.recover_now(pg, env, &soid);
         }
         let here = pg.missing.contains(&soid);
         op.delayed(env.now, if here { "waiting for missing object" } else { "waiting for degraded object" });

@@ -76,6 +76,10 @@ impl Recovery {
         self.objects.keys()
     }
 
+    pub fn object_count(&self) -> usize {
+        self.objects.len()
+    }
+
     /// Stops what is being done for an object.
     pub fn stop(&mut self, soid: &HObject) {
         self.objects.remove(soid);

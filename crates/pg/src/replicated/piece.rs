@@ -5,6 +5,9 @@
 //! entries, and with the attributes in the first one. An object that comes in one piece is written in
 //! place; one of several is put together in the temp collection and moved when it is whole, so that
 //! an interrupted transfer leaves what was there before.
+//!
+//! Objects that clients wait for are all recovered at once, however many they are. Their pieces are smaller, because
+//! source and receiver hold each piece in memory.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +23,15 @@ use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::ops::limits::pairs_bytes;
+use crate::primary::Primary;
 
 /// If attributes and omap header have more bytes than this, the omap begins in the next piece.
 const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
+
+/// The size of a piece of an object that a client waits for, if the PG recovers nothing else; …
+const AWAITED_PIECE_MAX: u64 = 1 << 20;
+/// … and if it recovers many objects. The store compresses this much at a time.
+const AWAITED_PIECE_MIN: u64 = 128 << 10;
 
 /// The bits of a push's number that tell it from others; those above have the number of the sender's last write.
 pub(super) const COUNTER_BITS: u32 = 16;
@@ -51,17 +60,19 @@ pub(crate) struct Piece {
     pub transfer: Transfer,
     /// It replaces a bad copy.
     pub is_repair: bool,
+    /// The limit for its data, and for its part of the omap.
+    pub max_bytes: u64,
 }
 
 impl Piece {
-    /// The next range to read: at most a chunk, which begins and ends with data that is wanted.
-    fn range(&self, chunk: u64) -> (u64, u64) {
+    /// The next range to read: at most `max_bytes`, which begin and end with data that is wanted.
+    fn range(&self) -> (u64, u64) {
         let from = self.transfer.progress.data_recovered_to;
         let wanted = self.transfer.info.copy_subset.iter().map(|(off, len)| (off, off.saturating_add(len)));
         let mut wanted = wanted.skip_while(|(_, end)| *end <= from);
         let Some((off, first_end)) = wanted.next() else { return (from, 0) };
         let start = off.max(from);
-        let limit = start.saturating_add(chunk.max(1));
+        let limit = start.saturating_add(self.max_bytes.max(1));
         let end = wanted.take_while(|(off, _)| *off < limit).last().map_or(first_end, |(_, end)| end);
         (start, end.min(limit) - start)
     }
@@ -76,6 +87,20 @@ pub(crate) enum PieceState {
     Sent(u64, ObjectRecoveryProgress),
     /// We cannot read it.
     Failed,
+}
+
+impl Primary {
+    /// How large the next piece of an object that is being recovered may be.
+    pub(super) fn piece_max_bytes(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> u64 {
+        // A clone may have to be recovered before the head that a client waits for.
+        let is_awaited = pg.is_awaited(soid) || soid.is_snap() && pg.is_awaited(&soid.head());
+        if !is_awaited {
+            return env.cfg.recovery_max_chunk;
+        }
+        let share = AWAITED_PIECE_MAX / self.recovery.object_count().next_power_of_two() as u64;
+        // Smaller than other pieces even if chunks are small, as in the simulator: their size can change within an object.
+        share.max(AWAITED_PIECE_MIN).min(env.cfg.recovery_max_chunk.div_ceil(2))
+    }
 }
 
 impl PgCopy {
@@ -118,7 +143,7 @@ impl PgCopy {
 
     /// Reads a piece's data, or sends it at once if there is none.
     pub(crate) fn start_piece(&mut self, env: &mut Env, piece: Piece) -> PieceState {
-        let (off, len) = piece.range(env.cfg.recovery_max_chunk);
+        let (off, len) = piece.range();
         if len == 0 {
             return self.send_piece(env, &piece, Bytes::new());
         }
@@ -174,9 +199,9 @@ impl PgCopy {
         // Large attributes and a large omap value would not fit into one message.
         let is_full = pairs_bytes(&push.attrset) + push.omap_header.len() as u64 > ATTRS_WITH_OMAP_MAX;
         if !before.omap_complete && !is_full {
-            self.add_omap(env, &oid, &mut push.omap_entries, &mut after)?;
+            self.add_omap(env, &oid, piece.max_bytes, &mut push.omap_entries, &mut after)?;
         }
-        let (off, len) = piece.range(env.cfg.recovery_max_chunk);
+        let (off, len) = piece.range();
         // The receiver truncates the object to its size first, so what is left out is a hole there, too.
         let mut extents: IntervalSet = env.store.extents(coll, &oid, off, data.len() as u64)?.into_iter().collect();
         extents.intersection_of(&info.copy_subset);
@@ -192,6 +217,7 @@ impl PgCopy {
         &self,
         env: &Env,
         oid: &GHObject,
+        max_bytes: u64,
         entries: &mut SortedMap<ByteStr, Bytes>,
         after: &mut ObjectRecoveryProgress,
     ) -> Result<(), ReadError> {
@@ -206,7 +232,7 @@ impl PgCopy {
         }
         let (rest, mut more) = env.store.omap_range(coll, oid, from_key, max + 1)?;
         pairs.extend(rest);
-        let mut left = env.cfg.recovery_max_chunk;
+        let mut left = max_bytes;
         for (key, value) in pairs {
             let size = (key.len() + value.len()) as u64;
             if entries.len() >= max || size > left && !entries.is_empty() {

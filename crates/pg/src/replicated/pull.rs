@@ -43,8 +43,8 @@ impl Primary {
         };
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let transfer = Transfer { info, progress, awaited: 0 };
-        pg.send_pull(env, from, soid, &transfer);
-        self.recovery.pull(soid, from, transfer);
+        self.recovery.pull(soid, from, transfer.clone());
+        self.send_pull(pg, env, from, soid, &transfer);
         pg.stat_changed(env);
         true
     }
@@ -108,7 +108,7 @@ impl Primary {
             self.pulled(pg, &soid, version, size);
             env.tracker.count_recovered(size);
         } else {
-            pg.send_pull(env, from, &soid, &next);
+            self.send_pull(pg, env, from, &soid, &next);
         }
     }
 
@@ -142,18 +142,16 @@ impl Primary {
         self.give_up(pg, env, soid);
         self.recover_awaited(pg, env);
     }
-}
 
-impl PgCopy {
-    pub(crate) fn send_pull(&self, env: &mut Env, to: OsdId, soid: &HObject, t: &Transfer) {
+    pub(super) fn send_pull(&self, pg: &PgCopy, env: &mut Env, to: OsdId, soid: &HObject, t: &Transfer) {
         let pull = PullOp { soid: soid.clone(), recovery_info: t.info.clone(), recovery_progress: t.progress.clone() };
         let m = MOSDPGPull {
-            from: PgShard::from(self.whoami),
-            pgid: self.id,
-            map_epoch: self.map.epoch,
-            min_epoch: self.last_peering_reset,
+            from: PgShard::from(pg.whoami),
+            pgid: pg.id,
+            map_epoch: pg.map.epoch,
+            min_epoch: pg.last_peering_reset,
             pulls: vec![pull],
-            cost: env.cfg.recovery_max_chunk,
+            cost: self.piece_max_bytes(pg, env, soid),
         };
         env.send_osd(to, m);
     }
@@ -165,6 +163,8 @@ impl Replica {
         if pg.is_stale(from, m.map_epoch) || self.phase == Phase::Reset || from != pg.ua.acting_primary {
             return;
         }
+        // The cost of a pull is how much the primary wants at most.
+        let max_bytes = m.cost.min(env.cfg.recovery_max_chunk);
         for pull in m.pulls {
             let soid = pull.soid.clone();
             let wanted = pull.recovery_info.version;
@@ -174,8 +174,8 @@ impl Replica {
             match here {
                 Some(info) => {
                     let info = to_send(env, info, &pull);
-                    let progress = pull.recovery_progress;
-                    let piece = Piece { to: from, transfer: Transfer { info, progress, awaited: 0 }, is_repair: false };
+                    let transfer = Transfer { info, progress: pull.recovery_progress, awaited: 0 };
+                    let piece = Piece { to: from, transfer, is_repair: false, max_bytes };
                     let state = pg.start_piece(env, piece);
                     self.piece_pulled(pg, env, &soid, from, &state);
                 }

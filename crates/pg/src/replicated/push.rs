@@ -27,7 +27,8 @@ impl Primary {
     pub(crate) fn push_piece(&mut self, pg: &mut PgCopy, env: &mut Env, to: OsdId, transfer: Transfer) {
         let soid = transfer.info.soid.clone();
         let is_repair = self.scrub.repairs.replaces_copy_of(&soid, to);
-        let state = pg.start_piece(env, Piece { to, transfer, is_repair });
+        let max_bytes = self.piece_max_bytes(pg, env, &soid);
+        let state = pg.start_piece(env, Piece { to, transfer, is_repair, max_bytes });
         self.piece_pushed(pg, env, &soid, to, state);
     }
 
@@ -158,7 +159,7 @@ impl Primary {
     /// was to get.
     pub(crate) fn transfer_again(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
         for (soid, _, transfer) in self.recovery.pulls().filter(|(_, from, _)| *from == osd) {
-            pg.send_pull(env, osd, soid, transfer);
+            self.send_pull(pg, env, osd, soid, transfer);
         }
         for soid in self.recovery.undeleted_at(osd) {
             if let Some(item) = self.missing_loc.needs(soid) {
