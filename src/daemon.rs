@@ -77,9 +77,9 @@ fn osd_size(common: &Common) -> u64 {
 }
 
 /// Whether an OSD on a raw device tells it which space is free.
-fn discards(common: &Common) -> bool {
-    let option = common.options.iter().find(|(name, _)| name == "bdev_enable_discard");
-    option.and_then(|(name, value)| options::find(name)?.check(value).ok()).is_some_and(|value| value == "true")
+fn discards(common: &Common) -> Result<bool> {
+    const NAME: &str = "bdev_enable_discard";
+    Ok(config_with(common, NAME)?.bool(NAME))
 }
 
 /// The settings in `ceph.conf` that monitors and OSDs need.
@@ -141,12 +141,17 @@ fn option<'a>(common: &'a Common, name: &str) -> Option<&'a str> {
     common.options.iter().find(|(option, _)| option == name).map(|(_, value)| value.as_str())
 }
 
+/// The defaults, with the value that `ceph.conf` has for one option.
+fn config_with(common: &Common, name: &str) -> Result<options::Config> {
+    let mut config = options::Config::daemon();
+    option(common, name).map_or(Ok(()), |value| config.set(name, value, options::Source::File))?;
+    Ok(config)
+}
+
 /// The threads of an OSD that serve clients' connections beside its own.
 fn workers(common: &Common) -> Result<usize> {
     const NAME: &str = "ms_async_op_threads";
-    let mut config = options::Config::daemon();
-    option(common, NAME).map_or(Ok(()), |value| config.set(NAME, value, options::Source::File))?;
-    Ok(config.u64(NAME).saturating_sub(1) as usize)
+    Ok(config_with(common, NAME)?.u64(NAME).saturating_sub(1) as usize)
 }
 
 /// Binds the daemon's ports. They cannot be changed, so a program that uses one of them must be stopped.
@@ -439,7 +444,7 @@ fn open_store(
         }
         Err(e) => return Err(explain(e.into())),
     }
-    let mut options = store::Options { discard: discards(common), ..store::Options::default() };
+    let mut options = store::Options { discard: discards(common)?, ..store::Options::default() };
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);

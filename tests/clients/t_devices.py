@@ -90,8 +90,7 @@ def one_line(done, *words: str) -> None:
 
 @test
 def an_osd_moves_to_a_whole_disk_that_grows_and_gets_free_space_back(t):
-    options = ['--osd-size', '2G', '--set', 'bdev_enable_discard=true']
-    with Disks() as disks, Lab(t.binary, options) as c:
+    with Disks() as disks, Lab(t.binary, ['--osd-size', '2G']) as c:
         block, db = disks.make('block', 1024 * MIB), disks.make('db', 128 * MIB)
         c.pool('p', pgs=4)
         for n in range(20):

@@ -89,11 +89,12 @@ impl Discards {
         for run in free.take_free(range * RANGE..(range + 1) * RANGE, RUN_MIN) {
             let discarded = device.discard(run.start * BLOCK, (run.end - run.start) * BLOCK);
             free.give_back(run);
-            if !matches!(discarded, Ok(true)) {
-                // The space is free nevertheless.
-                let why = discarded.err().map_or("it does not support that".to_owned(), |e| e.to_string());
-                tracing::warn!("the device is no longer told which space is free: {why}");
-                self.unsupported.store(true, Ordering::Relaxed);
+            // The space is free in any case.
+            if !matches!(discarded, Ok(true)) && !self.unsupported.swap(true, Ordering::Relaxed) {
+                match discarded {
+                    Ok(_) => tracing::info!("the device does not support discard"),
+                    Err(e) => tracing::warn!("the device is no longer told which space is free: {e}"),
+                }
             }
         }
         true
