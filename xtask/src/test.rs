@@ -178,12 +178,13 @@ fn conforms(tally: &Tally) {
     };
 }
 
-/// Starts the clusters that earlier releases have left.
+/// Starts the clusters that earlier releases have left, also with power failures while their stores are converted.
 fn opens_released(tally: &Tally) {
     match lab().map(|lab| lab.join("../released")).filter(|folder| folder.exists()) {
         Some(folder) => tally.step("released clusters", || {
             let (folder, spirula) = (folder.display().to_string(), built(PROFILE, "spirula"));
-            run(PYTHON, &["tests/clients/released.py", &folder, "--spirula", &spirula])
+            let cuts: &[&str] = if fuse() { &["--power-cuts", "30"] } else { &[] };
+            run(PYTHON, &[&["tests/clients/released.py", &folder, "--spirula", &spirula], cuts].concat())
         }),
         None => tally.skip("released clusters", "they are not beside this checkout"),
     };

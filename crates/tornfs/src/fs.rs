@@ -52,6 +52,8 @@ pub struct State {
     lie: bool,
     no_direct: bool,
     dead: bool,
+    /// How many more durable changes are made before the power goes off.
+    changes_left: Option<u64>,
     faults: Vec<Fault>,
     paths: BTreeMap<u64, PathBuf>,
     files: BTreeMap<u64, TornFile>,
@@ -64,7 +66,16 @@ pub fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 impl State {
     pub fn new(root: &Path, lie: bool, no_direct: bool) -> Self {
         let paths = BTreeMap::from([(INodeNo::ROOT.0, root.to_owned())]);
-        Self { root: root.to_owned(), lie, no_direct, dead: false, faults: Vec::new(), paths, files: BTreeMap::new() }
+        Self {
+            root: root.to_owned(),
+            lie,
+            no_direct,
+            dead: false,
+            changes_left: None,
+            faults: Vec::new(),
+            paths,
+            files: BTreeMap::new(),
+        }
     }
 
     /// Simulates a power failure: decides about each unsynced write at random. From now on every request fails.
@@ -97,8 +108,8 @@ impl State {
         self.files.values_mut().try_for_each(TornFile::sync)
     }
 
-    /// Executes `fail read|write|sync FILE [TIMES]`, `slow read|write|sync FILE MILLISECONDS` or `heal`. Returns
-    /// `false` for anything else.
+    /// Executes `fail read|write|sync FILE [TIMES]`, `slow read|write|sync FILE MILLISECONDS`, `heal` or
+    /// `off CHANGES`. Returns `false` for anything else.
     pub fn command(&mut self, line: &str) -> bool {
         let words: Vec<&str> = line.split_whitespace().collect();
         let kind = |word: &str| match word {
@@ -112,6 +123,10 @@ impl State {
                 self.faults.clear();
                 return true;
             }
+            ["off", changes] => {
+                self.changes_left = changes.parse().ok();
+                return self.changes_left.is_some();
+            }
             ["fail", what, file] => (kind(what), file, Some(u64::MAX), None),
             ["fail", what, file, times] => (kind(what), file, times.parse().ok(), None),
             ["slow", what, file, ms] => (kind(what), file, Some(u64::MAX), ms.parse().ok().map(Duration::from_millis)),
@@ -120,6 +135,15 @@ impl State {
         let (Some(kind), Some(left)) = (kind, left) else { return false };
         self.faults.push(Fault { kind, file: file.to_owned(), left, delay });
         true
+    }
+
+    /// Counts a sync, rename or removal. Fails if the power is off.
+    fn count_change(&mut self) -> Result<(), Errno> {
+        if let Some(left) = &mut self.changes_left {
+            self.dead |= *left == 0;
+            *left = left.saturating_sub(1);
+        }
+        if self.dead { Err(Errno::EIO) } else { Ok(()) }
     }
 
     /// Applies the delays and errors that are set for a request.
@@ -186,6 +210,7 @@ impl State {
     }
 
     fn sync(&mut self, ino: INodeNo) -> Result<(), Errno> {
+        self.count_change()?;
         self.fault(ino, Access::Sync)?;
         if self.lie && !self.dead {
             return Ok(());
@@ -219,6 +244,7 @@ impl State {
     }
 
     fn remove(&mut self, parent: INodeNo, name: &OsStr) -> Result<(), Errno> {
+        self.count_change()?;
         let path = self.child(parent, name)?;
         let ino = fs::symlink_metadata(&path)?.ino();
         // Open files stay usable through `files`.
@@ -228,6 +254,7 @@ impl State {
     }
 
     fn rename(&mut self, from: PathBuf, to: PathBuf) -> Result<(), Errno> {
+        self.count_change()?;
         fs::rename(&from, &to)?;
         for path in self.paths.values_mut() {
             if let Ok(rest) = path.strip_prefix(&from) {

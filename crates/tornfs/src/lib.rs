@@ -10,6 +10,8 @@
 //! - `slow read|write|sync FILE MS` delays requests for such files, and all others, since requests are handled one by
 //!   one.
 //! - `heal` ends both.
+//! - `off N` lets N more syncs, renames and removals succeed. Then all requests fail, so that a later `cut` shows
+//!   a power failure at exactly that step.
 //!
 //! At the end of the input it syncs everything and unmounts. With `--lie`, syncs succeed without effect; a test that
 //! passes with it proves nothing. With `--no-direct` it refuses `O_DIRECT`, as tmpfs used to.
