@@ -362,8 +362,12 @@ def by_refused_read(case, torn):
     with open('/proc/sys/vm/drop_caches', 'w') as f:
         f.write('1')
     lab.start(torn.osd)
+    # Clients read from primaries, and CRUSH alone may give this OSD none of the pool's four PGs to lead.
+    others = [str(osd) for osd in range(3) if osd != torn.osd]
+    for osd in others:
+        lab.ceph('osd', 'primary-affinity', osd, '0')
+    lab.cluster.wait_for_latest_osdmap()
     lab.wait_clean()
-    lab.ceph('osd', 'primary-affinity', str(torn.osd), '1')
     log = f'{lab.dir}/log/osd.{torn.osd}.log'
     seen = len(open(log).read())
     torn.say('fail read store/block')
@@ -372,6 +376,8 @@ def by_refused_read(case, torn):
     left = lab.wait(lambda: not is_up(lab, torn.osd), 30)
     took = time.time() - began
     said = [line for line in open(log).read()[seen:].splitlines() if 'cannot be read back' in line]
+    for osd in others:
+        lab.ceph('osd', 'primary-affinity', osd, '1')
     state, right = comes_back(case, torn, right)
     found = "a client's read" if left and len(said) == 1 else 'NOT FOUND'
     named = 'read error in the log, then that rewriting does not help' if said else 'NOT NAMED'

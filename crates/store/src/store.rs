@@ -644,20 +644,29 @@ mod tests {
 
     #[test]
     fn a_store_works_beyond_16_tib() {
-        let superblock =
-            Superblock { uuid: Uuid::from_random([3; 16]), size: 17 << 40, wal_ring: 4 << 20, meta: [].into() };
+        works_from_block(17 << 40, (1 << 32) - 2);
+    }
+
+    #[test]
+    fn a_store_works_at_the_end_of_1_pib() {
+        works_from_block(1 << 50, (1 << 38) - 200);
+    }
+
+    /// Writes, clones and reads objects that begin at the block `first` of a disk of `size` bytes.
+    fn works_from_block(size: u64, first: u64) {
+        let superblock = Superblock { uuid: Uuid::from_random([3; 16]), size, wal_ring: 4 << 20, meta: [].into() };
         let (disk, coll) = (SimDisk::new(), Coll::Meta);
         let open = || Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap();
         let object = |name: &str| GHObject::from(HObject { oid: name.into(), ..HObject::default() });
         let data = |seed: u32, len: u32| Bytes::from_iter((0..len).map(|i| (i.wrapping_mul(seed) >> 8) as u8));
         let write = |name: &str, off, data| TxOp::Write { coll, oid: object(name), off, data, fadvise: 0 };
-        // A small one in the log, a large one outside it, and one on both sides of the limit.
+        // A small one in the log, a large one outside it, and one that begins at `first` and so may cross a limit.
         let [small, large, both] = [data(77, 10_000), data(79, 300_000), data(83, 20_000)];
 
         let store = open();
         assert_eq!(store.statfs().total, superblock.size);
         store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }] }).unwrap();
-        store.reader.shared.write_state().alloc.lock().go_to((1 << 32) - 2);
+        store.reader.shared.write_state().alloc.lock().go_to(first);
         let clone = TxOp::Clone { coll, oid: object("large"), dest: object("clone") };
         let ops = vec![
             write("both", 0, both.clone()),
@@ -683,6 +692,6 @@ mod tests {
         }
         assert_eq!(fsck_devices(&disk.devices(), &superblock), []);
         let used = disk.devices().block.len();
-        assert!(used > 16 << 40, "{used}");
+        assert!(used > (first + 2) * 4096, "{used}");
     }
 }
