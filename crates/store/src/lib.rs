@@ -20,6 +20,7 @@ mod aligned;
 mod alloc;
 mod bitmap;
 mod buffers;
+mod cache_credit;
 mod cache_guard;
 mod chunk_map;
 mod commit;

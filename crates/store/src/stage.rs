@@ -164,9 +164,9 @@ impl<'a> Stage<'a> {
     fn apply(&mut self, op: &'a TxOp, packed: Option<&Packed>) -> Result<()> {
         self.is_for_osd = matches!(op, TxOp::Write { coll: Coll::Meta, oid, .. } if oid.hobj.pool < 0);
         // Whoever writes a part of a block will probably do so again, and then the rest of it is read.
-        self.is_small_uncached = matches!(op, TxOp::Write { off, data, fadvise, .. } if fadvise & NOT_READ_SOON != 0
-            && data.len() < self.shared.options.large_write
-            && [*off, data.len() as u64].iter().all(|n| n.is_multiple_of(BLOCK)));
+        self.is_small_uncached = matches!(op, TxOp::Write { off, data, fadvise, .. } if data.len() < self.shared.options.large_write
+            && [*off, data.len() as u64].iter().all(|n| n.is_multiple_of(BLOCK))
+            && (fadvise & NOT_READ_SOON != 0 || !self.shared.cache_credit.take(data.len() as u64)));
         match op {
             TxOp::MkColl { coll, bits } => {
                 if self.colls().contains_key(coll) {

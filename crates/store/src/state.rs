@@ -11,6 +11,7 @@ use os::{Coll, ReadError, Statfs};
 use types::GHObject;
 
 use crate::alloc::Phys;
+use crate::cache_credit::CacheCredit;
 use crate::device::Devices;
 use crate::key;
 use crate::onode::BLOCK;
@@ -184,6 +185,7 @@ pub struct Shared {
     pub packer: Packer,
     pub unpacked: Unpacked,
     pub failed: OnceLock<String>,
+    pub cache_credit: CacheCredit,
     /// Counts large writes, for [`Self::choose_cached`].
     large_writes: AtomicU32,
     /// As last set by [`Self::set_cache_bytes`], or 0.
@@ -205,6 +207,7 @@ impl Shared {
             state: RwLock::new(state),
             pending: Mutex::default(),
             failed: OnceLock::new(),
+            cache_credit: CacheCredit::default(),
             large_writes: AtomicU32::new(0),
             cache_bytes: AtomicUsize::new(0),
         }
