@@ -32,6 +32,8 @@ pub struct ChosenCopy {
     pub size: u64,
     pub data: Option<u32>,
     pub omap: Option<u32>,
+    /// All copies have its attributes, so a write to these loses nothing, whichever copy it is based on.
+    pub has_common_attrs: bool,
 }
 
 /// An object to be repaired.
@@ -85,6 +87,14 @@ impl Repair {
     /// The repair of a copy that could not be read for a client or for recovery.
     pub fn of_unreadable(copies: BadCopies, last_update: EVersion) -> Self {
         Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen: None }
+    }
+
+    /// The object's copies have got a new version by a write that leaves the choice among them valid.
+    pub fn follow(&mut self, version: EVersion) {
+        (self.last_update, self.copies.version) = (version, version);
+        if let Some(chosen) = &mut self.chosen {
+            chosen.version = version;
+        }
     }
 
     /// Checks whether the repair is still valid, and updates the version that the good copies have by now.

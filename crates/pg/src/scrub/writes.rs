@@ -9,7 +9,7 @@ use os::ReadError;
 use sorted::SortedSet;
 use types::{HObject, ObjectInfo, OsdReqId, ScrubObject, SnapId, UTime, object_flag};
 
-use super::repairs::ChosenCopy;
+use super::repairs::{Check, ChosenCopy, Repair};
 use super::snapsets::CorrectedSnapset;
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -128,13 +128,31 @@ impl Primary {
     /// A chosen copy may differ from its neighbours in ranges that the snapset calls shared, and recovery would build one
     /// from the other. Later overlaps are cleared too: a rollback may pass the data on before the snapset can be written.
     pub(super) fn unshare_chosen(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
-        let since = match soid.is_snap() {
-            true => Some(soid.snap.saturating_sub(1)),
-            false => pg.family(env, soid).clones.last().copied(),
-        };
-        if let Some(since) = since {
+        if let Some(since) = first_overlap(pg, env, soid) {
             self.clear_overlaps(pg, env, soid.head(), since);
         }
+    }
+
+    /// Does the same before a chosen copy replaces the others, if its head may be written then: the interval could end before
+    /// [`Self::unshare_chosen`]. Returns whether the repair has to wait for that write.
+    pub(super) fn unshare_beforehand(&mut self, pg: &mut PgCopy, env: &mut Env, repair: &mut Repair) -> bool {
+        let Some(chosen) = &repair.chosen else { return false };
+        let (soid, head) = (repair.copies.soid.clone(), repair.copies.soid.head());
+        let may_write_head = match soid.is_snap() {
+            true => !self.scrub.repairs.is_queued(&head) && !self.scrub.repairs.is_unrecoverable(&head),
+            false => chosen.has_common_attrs,
+        };
+        if !may_write_head || self.missing_loc.needs(&head).is_some() || repair.check(&pg.log) != Check::Start {
+            return false;
+        }
+        let Some(since) = first_overlap(pg, env, &soid) else { return false };
+        // An error is logged by the attempt after the repair.
+        let written = self.write_internally(pg, env, &head, |op_env| ops::clear_overlaps(op_env, &head, since));
+        let is_written = matches!(written, Ok(Some(_)));
+        if is_written && soid.is_head() {
+            repair.follow(pg.info.last_update);
+        }
+        is_written
     }
 
     /// Clears a family's overlaps from a snapshot on, as soon as its head can be written. No scrub would find them wrong.
@@ -161,5 +179,13 @@ impl Primary {
         if !got_lock {
             self.scrub.repairs.postpone_overlaps(head, since, env.now.mono);
         }
+    }
+}
+
+/// The snapshot from which on overlaps concern an object; `None` for a head without clones.
+fn first_overlap(pg: &PgCopy, env: &mut Env, soid: &HObject) -> Option<SnapId> {
+    match soid.is_snap() {
+        true => Some(soid.snap.saturating_sub(1)),
+        false => pg.family(env, soid).clones.last().copied(),
     }
 }
