@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::aligned::AlignedBuf;
 use crate::alloc::Phys;
@@ -212,8 +212,12 @@ impl Committer {
 
     /// Waits for a signal after number `seen`, for at most a second.
     fn wait_for_progress(&self, seen: u64) {
+        self.wait_for_progress_within(seen, Duration::from_secs(1));
+    }
+
+    fn wait_for_progress_within(&self, seen: u64, limit: Duration) {
         let count = locked(&self.progress_count);
-        let _ = self.progressed.wait_timeout_while(count, Duration::from_secs(1), |now| *now == seen);
+        let _ = self.progressed.wait_timeout_while(count, limit, |now| *now == seen);
     }
 
     pub fn stop(&self) {
@@ -434,7 +438,7 @@ impl Committer {
                 self.write_deferred()?;
             }
             while self.checkpoint()? {}
-            self.shared.devices.layout.discard(&|| false);
+            self.shared.devices.layout.discard_all(&|| false);
         }
     }
 
@@ -581,13 +585,34 @@ impl Committer {
 
     /// Tells raw devices which space is free, until the store stops or fails.
     pub fn discard_loop(&self) -> Result<(), String> {
-        let is_over = || self.ended() || self.failed();
-        while !is_over() {
-            let seen = self.progress_count();
-            self.shared.devices.layout.discard(&is_over);
-            self.wait_for_progress(seen);
+        /// Space is discarded after it has been free for one or two such periods.
+        const PERIOD: Duration = Duration::from_secs(15);
+        /// The kernel holds up reads and writes through the page cache during a discard, so a longer rest follows each.
+        const REST_FACTOR: u32 = 9;
+        let (layout, mut aged) = (&self.shared.devices.layout, Instant::now());
+        loop {
+            let start = Instant::now();
+            if start >= aged + PERIOD {
+                layout.age_discards();
+                aged = start;
+            }
+            let until = if layout.discard_next() { start + start.elapsed() * (1 + REST_FACTOR) } else { aged + PERIOD };
+            if !self.rest_until(until) {
+                return Ok(());
+            }
         }
-        Ok(())
+    }
+
+    /// Sleeps; `false` as soon as the store has stopped or failed.
+    fn rest_until(&self, until: Instant) -> bool {
+        loop {
+            let seen = self.progress_count();
+            if self.ended() || self.failed() {
+                return false;
+            }
+            let Some(left) = until.checked_duration_since(Instant::now()) else { return true };
+            self.wait_for_progress_within(seen, left);
+        }
     }
 
     /// Waits for checkpoints, so that freed blocks become available. Called by the submitting thread when the disk is

@@ -165,11 +165,23 @@ impl Layout {
         }
     }
 
-    /// Discards free space until none is left or `stop` returns `true`.
-    pub fn discard(&self, stop: &dyn Fn() -> bool) {
+    /// Lets free space become older. It is discarded after the second time.
+    pub fn age_discards(&self) {
         if let Self::Raw(segments) = self {
-            while !stop() && segments.discard() {}
+            segments.age_discards();
         }
+    }
+
+    /// Discards one range that has been free for a while; `false` if there is none.
+    pub fn discard_next(&self) -> bool {
+        matches!(self, Self::Raw(segments) if segments.discard())
+    }
+
+    /// Discards free space, however new, until none is left or `stop` returns `true`.
+    pub fn discard_all(&self, stop: &dyn Fn() -> bool) {
+        self.age_discards();
+        self.age_discards();
+        while !stop() && self.discard_next() {}
     }
 
     pub fn is_raw(&self) -> bool {

@@ -311,7 +311,7 @@ impl Shared {
         let state = self.read_state();
         let Some(key) = state.key_in(coll, oid) else { return Some(None) };
         let Some(plan) = self.plan(&state, &key, off, len).ok()? else { return Some(None) };
-        // Only here, because each read for a client is tried this way first.
+        // Each read for a client is tried this way first.
         self.cache_credit.note_read(plan.bytes() as u64);
         let mut buffer = ReadBuffer::new(plan.bytes());
         let buf = &mut buffer.buf;

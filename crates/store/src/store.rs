@@ -484,7 +484,7 @@ impl Store {
         self.committer.flush().map_err(StoreFailed)?;
         // What is not discarded now may stay so for long, but nobody should wait for it.
         let give_up = Instant::now() + DISCARDS_AT_CLOSE;
-        self.reader.shared.devices.layout.discard(&|| Instant::now() > give_up);
+        self.reader.shared.devices.layout.discard_all(&|| Instant::now() > give_up);
         Ok(())
     }
 

@@ -1,5 +1,8 @@
 //! Tells a device which space is free, so that an SSD or a thinly provisioned volume can use it.
 //!
+//! Space that is used again soon is not discarded, because writing to it would then be slower. So a range waits until
+//! [`Discards::age`] has been called twice without much more of it becoming free.
+//!
 //! Invariant: nothing durable refers to a block that is being discarded, and nobody can write to it. Only free blocks are
 //! discarded, and they are taken from the allocator meanwhile.
 
@@ -32,7 +35,10 @@ pub struct Discards {
 struct Freed {
     /// How many blocks have become free in each range since it was last discarded.
     blocks: BTreeMap<u64, u64>,
-    /// The ranges that are worth it.
+    /// The ranges that are worth it: since the last call of [`Self::age`], since the one before, …
+    new: BTreeSet<u64>,
+    waiting: BTreeSet<u64>,
+    /// … and for longer.
     due: BTreeSet<u64>,
 }
 
@@ -40,17 +46,29 @@ impl Freed {
     fn add(&mut self, range: u64, blocks: u64) {
         let sum = self.blocks.entry(range).or_default();
         *sum += blocks;
-        if *sum >= WORTH {
-            self.due.insert(range);
+        if (*sum - blocks) / WORTH < *sum / WORTH {
+            self.unlist(range);
+            self.new.insert(range);
         }
         if self.blocks.len() > RANGES_MAX {
             // Any other one: those that become free at random places are forgotten at random, too.
             let next = self.blocks.range(range + 1..).next().or(self.blocks.first_key_value());
             if let Some((&forgotten, _)) = next {
                 self.blocks.remove(&forgotten);
-                self.due.remove(&forgotten);
+                self.unlist(forgotten);
             }
         }
+    }
+
+    fn unlist(&mut self, range: u64) {
+        for list in [&mut self.new, &mut self.waiting, &mut self.due] {
+            list.remove(&range);
+        }
+    }
+
+    fn age(&mut self) {
+        let waited = std::mem::replace(&mut self.waiting, std::mem::take(&mut self.new));
+        self.due.extend(waited);
     }
 
     fn next(&mut self) -> Option<u64> {
@@ -78,10 +96,15 @@ impl Discards {
         }
     }
 
+    /// Some time has passed.
+    pub fn age(&self) {
+        self.lock().age();
+    }
+
     /// Discards what is free in one range; `false` if there is nothing to do.
     pub fn run(&self, device: &dyn BlockDevice, free: &SharedAllocator) -> bool {
         // On a full disk, writes might need just these blocks.
-        if self.unsupported.load(Ordering::Relaxed) || !free.is_spacious() {
+        if self.unsupported.load(Ordering::Relaxed) || !free.can_spare(RANGE) {
             return false;
         }
         let next = self.lock().next();
@@ -128,6 +151,8 @@ mod tests {
         let used = free.lock().used();
         discards.add(RANGE + 10..RANGE + 310);
         discards.add(3 * RANGE..3 * RANGE + 100);
+        discards.age();
+        discards.age();
         assert!(discards.run(&*disk.block, &free));
         assert_eq!((disk.discarded(), free.lock().used()), (300 * BLOCK, used));
         assert!(!discards.run(&*disk.block, &free), "100 blocks are not worth it");
@@ -138,8 +163,24 @@ mod tests {
         let mut freed = Freed::default();
         let last = 2 * RANGES_MAX as u64;
         (0..=last).for_each(|range| freed.add(range, WORTH));
+        freed.age();
+        freed.age();
         assert_eq!((freed.blocks.len(), freed.due.len()), (RANGES_MAX, RANGES_MAX));
         let all: Vec<_> = std::iter::from_fn(|| freed.next()).collect();
         assert_eq!((all.len(), all.last(), freed.blocks.len()), (RANGES_MAX, Some(&last), 0));
+    }
+
+    #[test]
+    fn a_range_that_is_overwritten_again_and_again_is_not_discarded() {
+        let mut freed = Freed::default();
+        (1..=2).for_each(|range| freed.add(range, WORTH));
+        let due = [(); 4].map(|()| {
+            freed.add(1, WORTH);
+            freed.age();
+            freed.next()
+        });
+        assert_eq!(due, [None, Some(2), None, None]);
+        freed.age();
+        assert_eq!(freed.next(), Some(1));
     }
 }

@@ -126,6 +126,13 @@ impl Segments {
         }
     }
 
+    /// See [`Discards::age`].
+    pub fn age_discards(&self) {
+        if let Some(discards) = self.discards.get() {
+            discards.age();
+        }
+    }
+
     /// Discards one large range of free space; `false` if there is none.
     pub fn discard(&self) -> bool {
         let (discards, space) = (self.discards.get(), self.space(Role::Block));

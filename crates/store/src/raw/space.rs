@@ -61,10 +61,10 @@ impl SharedAllocator {
         long
     }
 
-    /// Whether more than a sixteenth of the device is free.
-    pub fn is_spacious(&self) -> bool {
+    /// Whether more than a sixteenth of the device would be free without so many blocks.
+    pub fn can_spare(&self, blocks: u64) -> bool {
         let free = self.lock();
-        free.blocks() - free.used() > free.blocks() / 16
+        free.blocks() - free.used() > free.blocks() / 16 + blocks
     }
 
     /// Frees blocks that [`Self::take`] or [`Self::take_free`] returned.

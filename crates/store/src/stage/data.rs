@@ -195,6 +195,7 @@ impl Stage<'_> {
             let unreadable = crc32c(&data) != crc;
             return OldBlock { data, unreadable };
         }
+        self.shared.cache_credit.note_read(BLOCK);
         let mut data = Vec::with_capacity(BLOCK as usize);
         // An unreadable block stays so for good, so transient errors get another chance.
         let unreadable = (0..READ_TRIES).all(|_| {

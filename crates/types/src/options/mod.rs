@@ -6,7 +6,7 @@
 //! - `osd_client_message_size_cap` (64M) and `osd_client_message_cap` (4096) suit an OSD that also holds, as a replica,
 //!   what the other primaries have admitted.
 //! - `ms_async_op_threads` is 1, which costs the least CPU time.
-//! - `bdev_enable_discard` is on: a thread of its own discards long runs only, so writes do not wait for it.
+//! - `bdev_enable_discard` is on: only long runs that stay free are discarded, in a tenth of the time at most.
 //!
 //! `data/option_notes.tsv` lists the options that have an effect here, what they do and who reads them. Daemons read
 //! values through [`Config`] when they start and when it changes, and cache those that a hot path needs.
