@@ -160,3 +160,28 @@ def recovery_to_an_osd_without_room_stops_and_says_so(t):
         c.wait('every PG active+clean', lambda: set(c.pg_states()) == {'active+clean'}, 150)
         verify(c, 'p', list(load.acked))
         all_run(c, 4)
+
+
+@test
+def a_nearly_full_osd_recovers_many_objects_that_clients_wait_for(t):
+    import rados
+    with Cluster(t.binary, ['--set', 'bluestore_block_size=%d' % (256 << 20)]) as c:
+        c.pool('p', pgs=4)
+        c.wait_clean()
+        cluster = rados.Rados(conffile=c.conf)
+        cluster.connect(timeout=30)
+        io = cluster.open_ioctx('p')
+        names = ['o%d' % n for n in range(44)]
+        for name in names:
+            io.write_full(name, body(name))
+        c.ask('osd', 'set', 'norecover')
+        c.stop('osd.2')
+        for name in names:
+            io.write(name, b'missed')
+        c.start('osd.2')
+        c.wait('active PGs', lambda: all('active' in s and 'undersized' not in s for s in c.pg_states()))
+        # The old copies stay until the new ones are complete, and there is no space for all of both.
+        writes = [io.aio_write(name, body(name)[:4096]) for name in names]
+        c.wait('the writes', lambda: all(w.is_complete() for w in writes), 30)
+        assert not any(w.get_return_value() for w in writes)
+        verify(c, 'p', names)

@@ -175,7 +175,7 @@ impl Osd {
     /// Defers a push that the disk has no space for. Its sender starts no others until it is answered.
     pub(crate) fn defer_push(&mut self, conn: ConnId, msg: &Message) -> bool {
         let Body::MOSDPGPush(m) = &msg.body else { return false };
-        let defer = !self.space.fits_push(m);
+        let defer = !self.space.fits_push(m, || self.pgs.values().map(|pg| pg.promised_bytes()).sum());
         if defer {
             self.recovery.deferred_pushes.push_back((conn, msg.clone()));
         }

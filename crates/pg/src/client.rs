@@ -391,6 +391,11 @@ impl Pg {
         self.finish(env);
     }
 
+    /// The space that partly recovered objects still need.
+    pub fn promised_bytes(&self) -> u64 {
+        self.pg.temp_objects.values().map(|temp| temp.bytes_to_come).sum()
+    }
+
     pub fn waits_for_room(&self) -> bool {
         self.pg.waiting.any_for_room()
     }

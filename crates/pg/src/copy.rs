@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use messages::{Message, ObjectRecoveryProgress};
+use messages::Message;
 use node::{Level, Token};
 use os::{Coll, Transaction, TxOp};
 use osdmap::OsdMap;
@@ -23,7 +23,7 @@ use crate::missing::Missing;
 use crate::object::ObjectContexts;
 use crate::persist::{self, Dirty, EncodedEntry};
 use crate::reads::Reads;
-use crate::replicated::Piece;
+use crate::replicated::{Piece, TempObject};
 use crate::reserve::Forced;
 use crate::scrub;
 use crate::snap_map::SnapMap;
@@ -103,8 +103,8 @@ pub(crate) struct PgCopy {
     pub recently_purged: types::IntervalSet,
     /// Pieces of objects that are being read, to be sent.
     pub pieces: BTreeMap<Token, Piece>,
-    /// Objects that are being put together in the temp collection, and how far each is.
-    pub temp_objects: BTreeMap<HObject, ObjectRecoveryProgress>,
+    /// Objects that are being put together in the temp collection.
+    pub temp_objects: BTreeMap<HObject, TempObject>,
 
     // What a primary keeps over intervals.
     /// The next scrub, as soon as the PG is clean.

@@ -23,6 +23,7 @@ use crate::injected_bugs::{self, Bug};
 use crate::ops::limits::pairs_bytes;
 use crate::pg::Pg;
 use crate::primary::Primary;
+use crate::replicated::bytes_to_come;
 
 /// Replicas with less free space than this report it.
 const LOW_SPACE: u64 = 2 << 30;
@@ -145,14 +146,24 @@ impl PeerSpace {
     }
 
     /// Whether this OSD has space for a push. Recovery must not use up the hard reserve.
-    pub fn fits_push(&self, m: &messages::MOSDPGPush) -> bool {
+    ///
+    /// An object that comes in pieces replaces its old copy only with the last one. So it begins only if all of it fits beside
+    /// the rest of those that have begun, which `promised` gives: otherwise all might stop halfway. One alone may always try,
+    /// since it may have holes.
+    pub fn fits_push(&self, m: &messages::MOSDPGPush, promised: impl FnOnce() -> u64) -> bool {
         let needed = |p: &messages::PushOp| {
             WRITE_MIN
                 + (p.data.len() + p.omap_header.len()) as u64
                 + pairs_bytes(p.omap_entries.iter().chain(&p.attrset))
         };
         let bytes: u64 = m.pushes.iter().map(needed).sum();
-        self.local_free >= bytes + self.hard_reserve()
+        let beginning = m.pushes.iter().filter(|p| p.before_progress.first);
+        let rest = beginning.map(bytes_to_come).fold(0, u64::saturating_add);
+        let later = match (rest > 0).then(promised) {
+            None | Some(0) => 0,
+            Some(promised) => promised.saturating_add(rest),
+        };
+        self.local_free >= later.saturating_add(bytes + self.hard_reserve())
     }
 
     /// The PG's writes are no longer in flight: a new interval began, or the PG is gone.
@@ -396,6 +407,24 @@ mod tests {
         let mut space = PeerSpace::default();
         space.set_local(HARD_RESERVE + (1 << 20), 1 << 40);
         let push = messages::PushOp { omap_entries: keys, ..Default::default() };
-        assert!(!space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }));
+        assert!(!space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }, || 0));
+    }
+
+    #[test]
+    fn an_object_in_pieces_begins_only_if_it_fits_beside_those_that_have_begun() {
+        let mut space = PeerSpace::default();
+        space.set_local(HARD_RESERVE + (10 << 20), 1 << 40);
+        // A piece of 1 MiB; all sizes are in MiB.
+        let fits = |first, size: u64, promised: u64| {
+            let mut push = messages::PushOp { data: vec![0; 1 << 20].into(), ..Default::default() };
+            (push.before_progress.first, push.after_progress.data_recovered_to) = (first, 1 << 20);
+            push.recovery_info.size = size << 20;
+            push.recovery_info.copy_subset.insert(0, size << 20);
+            space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }, || promised << 20)
+        };
+        assert!(fits(true, 4, 5) && !fits(true, 4, 6));
+        assert!(fits(false, 4, 100), "it has begun");
+        assert!(fits(true, 1, 100), "it is complete");
+        assert!(fits(true, 100, 0), "it is the only one");
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Piece {
     pub transfer: Transfer,
     /// It replaces a bad copy.
     pub is_repair: bool,
-    /// The limit for its data, and for its part of the omap.
+    /// The limit for its data.
     pub max_bytes: u64,
 }
 
@@ -76,6 +76,14 @@ impl Piece {
         let end = wanted.take_while(|(off, _)| *off < limit).last().map_or(first_end, |(_, end)| end);
         (start, end.min(limit) - start)
     }
+}
+
+/// An object that is being put together in the temp collection.
+#[derive(Debug)]
+pub(crate) struct TempObject {
+    pub progress: ObjectRecoveryProgress,
+    /// See [`bytes_to_come`].
+    pub bytes_to_come: u64,
 }
 
 /// The state of a piece that is to be sent.
@@ -199,7 +207,7 @@ impl PgCopy {
         // Large attributes and a large omap value would not fit into one message.
         let is_full = pairs_bytes(&push.attrset) + push.omap_header.len() as u64 > ATTRS_WITH_OMAP_MAX;
         if !before.omap_complete && !is_full {
-            self.add_omap(env, &oid, piece.max_bytes, &mut push.omap_entries, &mut after)?;
+            self.add_omap(env, &oid, &mut push.omap_entries, &mut after)?;
         }
         let (off, len) = piece.range();
         // The receiver truncates the object to its size first, so what is left out is a hole there, too.
@@ -217,7 +225,6 @@ impl PgCopy {
         &self,
         env: &Env,
         oid: &GHObject,
-        max_bytes: u64,
         entries: &mut SortedMap<ByteStr, Bytes>,
         after: &mut ObjectRecoveryProgress,
     ) -> Result<(), ReadError> {
@@ -232,7 +239,7 @@ impl PgCopy {
         }
         let (rest, mut more) = env.store.omap_range(coll, oid, from_key, max + 1)?;
         pairs.extend(rest);
-        let mut left = max_bytes;
+        let mut left = env.cfg.recovery_max_chunk;
         for (key, value) in pairs {
             let size = (key.len() + value.len()) as u64;
             if entries.len() >= max || size > left && !entries.is_empty() {
@@ -284,7 +291,11 @@ impl PgCopy {
         let (dest_coll, dest) = (self.coll(), GHObject::from(push.soid.clone()));
         let one_piece = before.first && whole;
         let coll = if one_piece { dest_coll } else { Coll::Temp(self.id) };
-        let oid = dest.clone();
+        let (oid, bytes_to_come) = (dest.clone(), bytes_to_come(&push));
+        if one_piece {
+            // An earlier transfer may have had smaller pieces.
+            self.drop_temp_object(&push.soid);
+        }
         if before.first {
             self.txn.push(TxOp::Remove { coll, oid: oid.clone() });
             self.txn.push(TxOp::Touch { coll, oid: oid.clone() });
@@ -314,7 +325,7 @@ impl PgCopy {
             self.txn.push(TxOp::MoveRename { coll, oid: oid.clone(), dest_coll, dest });
             self.temp_objects.remove(&push.soid);
         } else if !one_piece {
-            self.temp_objects.insert(push.soid.clone(), push.after_progress);
+            self.temp_objects.insert(push.soid.clone(), TempObject { progress: push.after_progress, bytes_to_come });
         }
         if whole {
             self.copy_from_clones(info);
@@ -322,6 +333,13 @@ impl PgCopy {
         }
         self.contexts.forget(&push.soid);
         whole
+    }
+
+    /// Drops what has arrived of an object, if anything.
+    pub(super) fn drop_temp_object(&mut self, soid: &HObject) {
+        if self.temp_objects.remove(soid).is_some() {
+            self.txn.push(TxOp::Remove { coll: Coll::Temp(self.id), oid: soid.clone().into() });
+        }
     }
 
     /// The interval is over: drops partly transferred objects.
@@ -332,6 +350,13 @@ impl PgCopy {
             self.txn.push(TxOp::Remove { coll, oid: soid.into() });
         }
     }
+}
+
+/// How much data the pieces after this one have at most.
+pub(crate) fn bytes_to_come(push: &PushOp) -> u64 {
+    let (from, info) = (push.after_progress.data_recovered_to, &push.recovery_info);
+    let later = |(off, len): (u64, u64)| off.saturating_add(len).min(info.size).saturating_sub(off.max(from));
+    info.copy_subset.iter().map(later).fold(0, u64::saturating_add)
 }
 
 /// Some parts of the data, given by their starts and lengths, one after the other.

@@ -6,7 +6,7 @@ use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgShard};
 
 use super::piece::{Piece, PieceState, Transfer, has_sound_attrs, is_sane};
 use crate::copy::{OnCommit, PgCopy};
-use crate::env::Env;
+use crate::env::{Env, PgOutput};
 use crate::lost::revert_attrs;
 use crate::primary::Primary;
 use crate::replica::{Phase, Replica};
@@ -44,7 +44,7 @@ impl Primary {
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let transfer = Transfer { info, progress, awaited: 0 };
         self.recovery.pull(soid, from, transfer.clone());
-        self.send_pull(pg, env, from, soid, &transfer);
+        env.send_osd(from, self.pull_message(pg, env, soid, &transfer));
         pg.stat_changed(env);
         true
     }
@@ -108,7 +108,10 @@ impl Primary {
             self.pulled(pg, &soid, version, size);
             env.tracker.count_recovered(size);
         } else {
-            self.send_pull(pg, env, from, &soid, &next);
+            // Only after the commit, or the pieces from a faster disk would pile up in memory.
+            let msg = self.pull_message(pg, env, &soid, &next).into();
+            let after = Some(pg.submit(env));
+            env.out.push(PgOutput::ToOsd { osd: from, msg, after });
         }
     }
 
@@ -143,17 +146,16 @@ impl Primary {
         self.recover_awaited(pg, env);
     }
 
-    pub(super) fn send_pull(&self, pg: &PgCopy, env: &mut Env, to: OsdId, soid: &HObject, t: &Transfer) {
+    pub(super) fn pull_message(&self, pg: &PgCopy, env: &Env, soid: &HObject, t: &Transfer) -> MOSDPGPull {
         let pull = PullOp { soid: soid.clone(), recovery_info: t.info.clone(), recovery_progress: t.progress.clone() };
-        let m = MOSDPGPull {
+        MOSDPGPull {
             from: PgShard::from(pg.whoami),
             pgid: pg.id,
             map_epoch: pg.map.epoch,
             min_epoch: pg.last_peering_reset,
             pulls: vec![pull],
             cost: self.piece_max_bytes(pg, env, soid),
-        };
-        env.send_osd(to, m);
+        }
     }
 }
 

@@ -56,6 +56,7 @@ impl Primary {
     pub(crate) fn stop_transfer(&mut self, pg: &mut PgCopy, soid: &HObject) {
         self.recovery.stop(soid);
         pg.pieces.retain(|_, p| p.transfer.info.soid != *soid);
+        pg.drop_temp_object(soid);
     }
 
     /// We cannot read what a replica lacks: perhaps another copy can be read.
@@ -159,7 +160,7 @@ impl Primary {
     /// was to get.
     pub(crate) fn transfer_again(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
         for (soid, _, transfer) in self.recovery.pulls().filter(|(_, from, _)| *from == osd) {
-            self.send_pull(pg, env, osd, soid, transfer);
+            env.send_osd(osd, self.pull_message(pg, env, soid, transfer));
         }
         for soid in self.recovery.undeleted_at(osd) {
             if let Some(item) = self.missing_loc.needs(soid) {
@@ -207,7 +208,8 @@ impl Replica {
                 replies.push(PushReplyOp { soid });
                 continue;
             }
-            if !push.before_progress.first && pg.temp_objects.get(&soid) != Some(&push.before_progress) {
+            let is_next = pg.temp_objects.get(&soid).is_some_and(|temp| temp.progress == push.before_progress);
+            if !push.before_progress.first && !is_next {
                 // It belongs to an earlier transfer, and would leave a hole.
                 continue;
             }

@@ -363,7 +363,8 @@ mod tests {
 
     #[test]
     fn a_write_after_the_scrub_invalidates_a_choice_and_what_was_based_on_a_wrong_copy() {
-        let chosen = Some(ChosenCopy { version: EVersion::new(1, 4), size: 0, data: None, omap: None });
+        let chosen =
+            Some(ChosenCopy { version: EVersion::new(1, 4), size: 0, data: None, omap: None, has_common_attrs: true });
         for repair in [Repair { misled: true, ..repair(false, 4) }, Repair { chosen, ..repair(false, 4) }] {
             assert_eq!(repair.clone().check(&log(LogOp::Modify, 4)), Check::Start);
             assert_eq!(repair.clone().check(&log(LogOp::Modify, 7)), Check::Outdated);

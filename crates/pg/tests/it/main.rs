@@ -14,6 +14,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use cluster::{Cluster, append, copy_from, get, put, remove, roll_back, take, watch, write_at};
+use os::ObjectRead;
 use types::OsdId;
 use types::osd_op::watch_op;
 
@@ -218,6 +219,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["write", name, off, text] => return op(c, primary, name, write_at(num(off) as u64, text)),
         ["send", "write", name, off, text] => {
             c.send_op(primary, name, write_at(num(off) as u64, text));
+        }
+        // How many objects are partly recovered on an OSD.
+        ["partial", osd] => {
+            let store = &c.hosts[&num(osd)].live;
+            let (objects, _) = store.list(os::Coll::Temp(c.pgid), &types::GHObject::min(), usize::MAX).unwrap();
+            return Some(objects.len().to_string());
         }
         ["sent"] => return Some(format!("{} bytes", std::mem::take(&mut c.pushed))),
         // The same again clears it.
