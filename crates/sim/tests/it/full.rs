@@ -85,3 +85,36 @@ fn a_pool_at_its_quota_waits_for_deletions_or_a_larger_quota() {
     c.more_writes(50);
     c.settle();
 }
+
+#[test]
+fn a_disk_without_space_for_two_copies_of_all_objects_recovers_them_while_clients_wait() {
+    let mix = Mix {
+        objects: 230,
+        bytes: 100_000,
+        depth: 400,
+        think: Duration::from_millis(10),
+        fills: true,
+        ..Mix::default()
+    };
+    let options = vec![("osd_recovery_max_chunk".to_owned(), "1024".to_owned())];
+    let plan = Plan { model_disks: true, model_disk_bytes: Some(64 << 20), mix, options, ..Plan::default() };
+    let mut c = Cluster::new(3, &plan);
+    c.wait_up(3);
+    c.create_pool(8);
+    c.wait_clean();
+    c.load(true);
+    c.more_writes(600);
+    c.kill_osd(2);
+    c.more_writes(600);
+    // So that many operations arrive at once, while all objects are still missing.
+    for key in ["norecover", "pause"] {
+        c.command(&json!({"prefix": "osd set", "key": key}));
+    }
+    c.start_osd(2);
+    c.wait_up(3);
+    c.run(20);
+    c.command(&json!({"prefix": "osd unset", "key": "pause"}));
+    c.more_writes(600);
+    c.command(&json!({"prefix": "osd unset", "key": "norecover"}));
+    c.settle();
+}
