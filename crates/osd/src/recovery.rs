@@ -6,15 +6,15 @@
 //! `OSDService::local_reserver`, `_maybe_queue_recovery`, `tentative_backfill_full`)
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use messages::{Body, MOSDForceRecovery, MOSDScrub2, Message};
 use node::{ConnId, Now};
 use os::ObjectRead;
 use pg::Pg;
-use types::SpgId;
 use types::options::Config;
+use types::{HObject, OsdId, SpgId};
 
 use crate::context::Cx;
 use crate::recovery_throttle::{Allowed, ClientLatency, RecoveryThrottle};
@@ -67,8 +67,8 @@ pub struct RecoveryQueue {
     /// How many bytes backfills to this OSD may still write.
     reserved_bytes: BTreeMap<SpgId, u64>,
     throttle: RecoveryThrottle,
-    /// Pushes that wait for free space.
-    deferred_pushes: VecDeque<(ConnId, Message)>,
+    /// Pushes that wait for free space, by PG, sender and object.
+    deferred_pushes: BTreeMap<(SpgId, OsdId, HObject), (ConnId, Message)>,
 }
 
 impl RecoveryQueue {
@@ -175,22 +175,34 @@ impl Osd {
     /// Defers a push that the disk has no space for. Its sender starts no others until it is answered.
     pub(crate) fn defer_push(&mut self, conn: ConnId, msg: &Message) -> bool {
         let Body::MOSDPGPush(m) = &msg.body else { return false };
-        let defer = !self.space.fits_push(m, || self.pgs.values().map(|pg| pg.promised_bytes()).sum());
+        let Some(first) = m.pushes.first() else { return false };
+        // A piece that still waits belongs to a transfer that its sender has given up, and would disturb the new one.
+        let key = (m.pgid, m.from.osd, first.soid.clone());
+        self.recovery.deferred_pushes.remove(&key);
+        let promised = || {
+            // A transfer that starts again must not wait for the space that is promised to itself.
+            let has_begun = |pg: &Pg| m.pushes.iter().all(|push| pg.is_partly_recovered(&push.soid));
+            match self.pgs.get(&m.pgid).is_some_and(has_begun) {
+                true => 0,
+                false => self.pgs.values().map(Pg::promised_bytes).sum(),
+            }
+        };
+        let defer = !self.space.fits_push(m, promised);
         if defer {
-            self.recovery.deferred_pushes.push_back((conn, msg.clone()));
+            self.recovery.deferred_pushes.insert(key, (conn, msg.clone()));
         }
         defer
     }
 
     /// Forgets the deferred pushes of a session that was lost. Their sender starts again, and they would overtake that.
     pub(crate) fn drop_deferred_pushes(&mut self, conn: ConnId) {
-        self.recovery.deferred_pushes.retain(|(from, _)| *from != conn);
+        self.recovery.deferred_pushes.retain(|_, (from, _)| *from != conn);
     }
 
     /// Retries what waits for free space.
     pub(crate) fn retry_waiting_for_space(&mut self, cx: &mut Cx) {
         // Those that still do not fit are deferred again.
-        for (conn, msg) in std::mem::take(&mut self.recovery.deferred_pushes) {
+        for (conn, msg) in std::mem::take(&mut self.recovery.deferred_pushes).into_values() {
             self.peer_message(cx, conn, msg);
         }
         let waiting: Vec<SpgId> = self.pgs.iter().filter(|(_, pg)| pg.waits_for_room()).map(|(id, _)| *id).collect();

@@ -364,7 +364,7 @@ impl Primary {
         let map = pg.map.clone();
         let gone = |o: &OsdId| map.is_down(*o) && !pg.is_acting(*o) && !pg.is_up_member(*o);
         if self.want_acting.iter().any(gone) {
-            self.remove_down_peers(env, &map);
+            self.remove_down_peers(pg, env);
             self.choose_acting(pg, env, false, true);
         }
         if *pool_before != *pg.pool {

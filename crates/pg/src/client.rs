@@ -396,6 +396,10 @@ impl Pg {
         self.pg.temp_objects.values().map(|temp| temp.bytes_to_come).sum()
     }
 
+    pub fn is_partly_recovered(&self, soid: &HObject) -> bool {
+        self.pg.temp_objects.contains_key(soid)
+    }
+
     pub fn waits_for_room(&self) -> bool {
         self.pg.waiting.any_for_room()
     }

@@ -129,7 +129,7 @@ impl Primary {
         } else if self.is_active() {
             self.active_advance(pg, env, pool_before);
         }
-        self.remove_down_peers(env, &pg.map);
+        self.remove_down_peers(pg, env);
         self.adjust_need_up_thru(pg, env);
     }
 

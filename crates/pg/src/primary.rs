@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use messages::Body;
-use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, OsdId, PgInfo};
 
@@ -193,11 +192,15 @@ impl Primary {
     }
 
     /// Forgets copies whose OSDs are down.
-    pub fn remove_down_peers(&mut self, env: &mut Env, map: &OsdMap) {
+    pub fn remove_down_peers(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        let map = pg.map.clone();
         let gone: Vec<OsdId> = self.peers.info.keys().copied().filter(|o| !map.is_up(*o)).collect();
         gone.into_iter().for_each(|osd| self.forget_peer(osd));
         self.peers.purged.retain(|o| map.is_up(*o));
         self.missing_loc.remove_source(|o| !map.is_up(o));
+        for (soid, ..) in self.recovery.pulls().filter(|(_, from, _)| !map.is_up(*from)) {
+            pg.drop_temp_object(soid);
+        }
         let slots = self.recovery.drop_pulls_from(|o| !map.is_up(o));
         env.out.extend((slots > 0).then_some(PgOutput::RecoveryDone { slots }));
     }

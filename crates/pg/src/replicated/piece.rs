@@ -6,7 +6,7 @@
 //! place; one of several is put together in the temp collection and moved when it is whole, so that
 //! an interrupted transfer leaves what was there before.
 //!
-//! Objects that clients wait for are all recovered at once, however many they are. Their pieces are smaller, because
+//! Objects that clients wait for are all recovered at once, however many they are. Their pieces have less data, because
 //! source and receiver hold each piece in memory.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
 
 /// The size of a piece of an object that a client waits for, if the PG recovers nothing else; …
 const AWAITED_PIECE_MAX: u64 = 1 << 20;
-/// … and if it recovers many objects. The store compresses this much at a time.
+/// … and if it recovers many objects. The store compresses at most this much at a time.
 const AWAITED_PIECE_MIN: u64 = 128 << 10;
 
 /// The bits of a push's number that tell it from others; those above have the number of the sender's last write.
@@ -336,7 +336,7 @@ impl PgCopy {
     }
 
     /// Drops what has arrived of an object, if anything.
-    pub(super) fn drop_temp_object(&mut self, soid: &HObject) {
+    pub(crate) fn drop_temp_object(&mut self, soid: &HObject) {
         if self.temp_objects.remove(soid).is_some() {
             self.txn.push(TxOp::Remove { coll: Coll::Temp(self.id), oid: soid.clone().into() });
         }

@@ -83,8 +83,7 @@ fn chosen_repair(f: &Finding, osd: OsdId, whoami: OsdId) -> Option<Repair> {
     let bad = f.report.shards.keys().map(|at| at.osd).filter(|o| *o != osd).collect();
     let finding = Finding { verdict: Verdict::Replace { good: vec![osd], bad, version }, ..f.clone() };
     let ScrubShard { size, data_digest, omap_digest, .. } = *shard;
-    let has_common_attrs = f.report.shards.values().all(|other| other.attrs == shard.attrs);
-    let chosen = Some(ChosenCopy { version, size, data: data_digest, omap: omap_digest, has_common_attrs });
+    let chosen = Some(ChosenCopy { version, size, data: data_digest, omap: omap_digest });
     let mut repair = Repair::of(&finding, whoami)?;
     repair.chosen = chosen;
     Some(repair)

@@ -32,8 +32,6 @@ pub struct ChosenCopy {
     pub size: u64,
     pub data: Option<u32>,
     pub omap: Option<u32>,
-    /// All copies have its attributes, so a write to these loses nothing, whichever copy it is based on.
-    pub has_common_attrs: bool,
 }
 
 /// An object to be repaired.
@@ -87,14 +85,6 @@ impl Repair {
     /// The repair of a copy that could not be read for a client or for recovery.
     pub fn of_unreadable(copies: BadCopies, last_update: EVersion) -> Self {
         Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen: None }
-    }
-
-    /// The object's copies have got a new version by a write that leaves the choice among them valid.
-    pub fn follow(&mut self, version: EVersion) {
-        (self.last_update, self.copies.version) = (version, version);
-        if let Some(chosen) = &mut self.chosen {
-            chosen.version = version;
-        }
     }
 
     /// Checks whether the repair is still valid, and updates the version that the good copies have by now.
@@ -363,8 +353,7 @@ mod tests {
 
     #[test]
     fn a_write_after_the_scrub_invalidates_a_choice_and_what_was_based_on_a_wrong_copy() {
-        let chosen =
-            Some(ChosenCopy { version: EVersion::new(1, 4), size: 0, data: None, omap: None, has_common_attrs: true });
+        let chosen = Some(ChosenCopy { version: EVersion::new(1, 4), size: 0, data: None, omap: None });
         for repair in [Repair { misled: true, ..repair(false, 4) }, Repair { chosen, ..repair(false, 4) }] {
             assert_eq!(repair.clone().check(&log(LogOp::Modify, 4)), Check::Start);
             assert_eq!(repair.clone().check(&log(LogOp::Modify, 7)), Check::Outdated);

@@ -9,7 +9,7 @@ use os::ReadError;
 use sorted::SortedSet;
 use types::{HObject, ObjectInfo, OsdReqId, ScrubObject, SnapId, UTime, object_flag};
 
-use super::repairs::{Check, ChosenCopy, Repair};
+use super::repairs::{ChosenCopy, Repair};
 use super::snapsets::CorrectedSnapset;
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -133,26 +133,23 @@ impl Primary {
         }
     }
 
-    /// Does the same before a chosen copy replaces the others, if its head may be written then: the interval could end before
-    /// [`Self::unshare_chosen`]. Returns whether the repair has to wait for that write.
-    pub(super) fn unshare_beforehand(&mut self, pg: &mut PgCopy, env: &mut Env, repair: &mut Repair) -> bool {
-        let Some(chosen) = &repair.chosen else { return false };
-        let (soid, head) = (repair.copies.soid.clone(), repair.copies.soid.head());
-        let may_write_head = match soid.is_snap() {
-            true => !self.scrub.repairs.is_queued(&head) && !self.scrub.repairs.is_unrecoverable(&head),
-            false => chosen.has_common_attrs,
-        };
-        if !may_write_head || self.missing_loc.needs(&head).is_some() || repair.check(&pg.log) != Check::Start {
+    /// Does the same before a chosen clone replaces the others, since the interval could end before [`Self::unshare_chosen`].
+    /// Returns whether the repair has to wait for that write.
+    ///
+    /// Not for a chosen head: if its OSD missed the write, recovery would replace it with one of the other copies.
+    pub(super) fn unshare_beforehand(&mut self, pg: &mut PgCopy, env: &mut Env, repair: &Repair) -> bool {
+        let soid = &repair.copies.soid;
+        if repair.chosen.is_none() || !soid.is_snap() {
             return false;
         }
-        let Some(since) = first_overlap(pg, env, &soid) else { return false };
+        let (head, repairs) = (soid.head(), &self.scrub.repairs);
+        if repairs.is_queued(&head) || repairs.is_unrecoverable(&head) || self.missing_loc.needs(&head).is_some() {
+            return false;
+        }
+        let Some(since) = first_overlap(pg, env, soid) else { return false };
         // An error is logged by the attempt after the repair.
         let written = self.write_internally(pg, env, &head, |op_env| ops::clear_overlaps(op_env, &head, since));
-        let is_written = matches!(written, Ok(Some(_)));
-        if is_written && soid.is_head() {
-            repair.follow(pg.info.last_update);
-        }
-        is_written
+        matches!(written, Ok(Some(_)))
     }
 
     /// Clears a family's overlaps from a snapshot on, as soon as its head can be written. No scrub would find them wrong.
