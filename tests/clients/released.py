@@ -61,7 +61,7 @@ def cut_power(cluster: Cluster, steps: list[list[int]], seed: int) -> list[str]:
                 torn.adopt()
             else:
                 torn.mount()
-            for (daemon, mount), step in zip(torn.mounts, steps_of_daemons):
+            for (daemon, mount), step in zip(torn.mounts, steps_of_daemons, strict=True):
                 print(f'off {step}', file=mount.stdin, flush=True)
                 assert mount.stdout.readline() == 'done\n'
                 cluster.start(daemon, rc=None, timeout=30)
