@@ -1,32 +1,95 @@
 //! A set of block numbers.
 //!
-//! It has a page for each GiB of a disk. Only pages that are neither empty nor full take memory, 32 KiB each.
+//! It has a page for each GiB of a disk, and a word for each 64 blocks. Only pages and words that are neither empty nor full
+//! take memory: at most 34 KiB for a page, and 4 KiB if it holds objects of 4 MiB.
 
 use std::ops::Range;
 
 const WORDS: usize = 4096;
+const GROUPS: usize = WORDS / 64;
 /// The numbers of a page: a bit for each block of 1 GiB.
 pub const PAGE: u64 = 64 * WORDS as u64;
-/// The memory of a page that is neither empty nor full.
+/// The encoded bits of a page that is neither empty nor full.
 pub const PAGE_BYTES: usize = 8 * WORDS;
+
+/// Whether a word is neither empty nor full.
+fn is_mixed(word: u64) -> bool {
+    word != 0 && word != u64::MAX
+}
+
+/// 64 words.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Group {
+    /// A bit for each word that is full, …
+    full: u64,
+    /// … and for each that is in `mixed_words`.
+    mixed: u64,
+    mixed_words: Box<[u64]>,
+}
+
+impl Group {
+    fn of(words: [u64; 64]) -> Self {
+        let mask = |is_in: fn(u64) -> bool| words.iter().rfold(0, |mask, word| mask << 1 | u64::from(is_in(*word)));
+        let mixed_words = words.into_iter().filter(|word| is_mixed(*word)).collect();
+        Self { full: mask(|word| word == u64::MAX), mixed: mask(is_mixed), mixed_words }
+    }
+
+    /// Where a word is in `mixed_words`, or would be.
+    fn index(&self, n: usize) -> usize {
+        (self.mixed & ((1 << n) - 1)).count_ones() as usize
+    }
+
+    fn word(&self, n: usize) -> u64 {
+        match (self.mixed >> n & 1, self.full >> n & 1) {
+            (1, _) => self.mixed_words[self.index(n)],
+            (_, 1) => u64::MAX,
+            _ => 0,
+        }
+    }
+
+    fn set_word(&mut self, n: usize, word: u64) {
+        let (bit, index) = (1 << n, self.index(n));
+        let (before, rest) = self.mixed_words.split_at(index);
+        match (self.mixed & bit != 0, is_mixed(word)) {
+            (true, true) => self.mixed_words[index] = word,
+            (true, false) => self.mixed_words = [before, &rest[1..]].concat().into(),
+            (false, true) => self.mixed_words = [before, &[word], rest].concat().into(),
+            (false, false) => {}
+        }
+        self.mixed = self.mixed & !bit | u64::from(is_mixed(word)) << n;
+        self.full = self.full & !bit | u64::from(word == u64::MAX) << n;
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Page {
     /// How many bits are set.
     used: u32,
+    /// How many words are neither empty nor full.
+    mixed: u32,
     /// `None` if all bits are the same.
-    words: Option<Box<[u64; WORDS]>>,
+    groups: Option<Box<[Group; GROUPS]>>,
 }
 
-const EMPTY: &Page = &Page { used: 0, words: None };
+const EMPTY: &Page = &Page { used: 0, mixed: 0, groups: None };
 
 impl Page {
+    /// A page that is neither empty nor full, from its encoded bits; `None` unless `used` of them are set.
+    fn decode(used: u32, bits: &[u8]) -> Option<Self> {
+        let words: &[[u8; 8]; WORDS] = bits.as_chunks().0.try_into().ok()?;
+        let found: u32 = words.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
+        let groups: [Group; GROUPS] =
+            std::array::from_fn(|n| Group::of(words.as_chunks().0[n].map(u64::from_le_bytes)));
+        let mixed = groups.iter().map(|group| group.mixed.count_ones()).sum();
+        (found == used && used > 0).then(|| Self { used, mixed, groups: Some(Box::new(groups)) })
+    }
+
     fn is_full(&self) -> bool {
         u64::from(self.used) == PAGE
     }
 
     fn word(&self, n: usize) -> u64 {
-        self.words.as_ref().map_or(if self.is_full() { u64::MAX } else { 0 }, |words| words[n])
+        self.groups.as_ref().map_or(if self.is_full() { u64::MAX } else { 0 }, |groups| groups[n / 64].word(n % 64))
     }
 
     /// Sets or clears bits of a word; returns how many have changed.
@@ -36,13 +99,19 @@ impl Page {
         if changed == 0 {
             return 0;
         }
-        self.words.get_or_insert_with(|| Box::new([before; WORDS]))[n] ^= changed;
+        let uniform = || Box::new(std::array::from_fn(|_| Group { full: before, ..Group::default() }));
+        self.groups.get_or_insert_with(uniform)[n / 64].set_word(n % 64, before ^ changed);
+        self.mixed = self.mixed + u32::from(is_mixed(before ^ changed)) - u32::from(is_mixed(before));
         let count = changed.count_ones();
         self.used = if set { self.used + count } else { self.used - count };
         if self.used == 0 || self.is_full() {
-            self.words = None;
+            self.groups = None;
         }
         count
+    }
+
+    fn mem_bytes(&self) -> usize {
+        size_of::<Self>() + self.groups.as_deref().map_or(0, size_of_val) + 8 * self.mixed as usize
     }
 }
 
@@ -64,8 +133,7 @@ impl Bitmap {
     }
 
     pub fn mem_bytes(&self) -> usize {
-        self.pages.len() * size_of::<Page>()
-            + self.pages.iter().filter(|page| page.words.is_some()).count() * PAGE_BYTES
+        self.pages.iter().map(Page::mem_bytes).sum()
     }
 
     fn page(&self, n: usize) -> &Page {
@@ -186,10 +254,9 @@ impl Bitmap {
         for (n, page) in pages.by_ref().take(pages_max) {
             out.extend_from_slice(&(n as u32).to_le_bytes());
             out.extend_from_slice(&page.used.to_le_bytes());
-            page.words
-                .iter()
-                .flat_map(|words| words.iter())
-                .for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
+            if !page.is_full() {
+                (0..WORDS).for_each(|n| out.extend_from_slice(&page.word(n).to_le_bytes()));
+            }
         }
         (out, pages.next().map(|(n, _)| n as u64 * PAGE))
     }
@@ -197,20 +264,18 @@ impl Bitmap {
     /// How many bytes all pages take when they are encoded.
     pub fn encoded_len(&self) -> usize {
         let pages = self.pages.iter().filter(|page| page.used > 0);
-        pages.map(|page| 8 + page.words.as_ref().map_or(0, |_| PAGE_BYTES)).sum()
+        pages.map(|page| 8 + if page.is_full() { 0 } else { PAGE_BYTES }).sum()
     }
 
     /// Adds encoded pages, which must follow all that it has; `None` if they do not, or are malformed.
     pub fn append_encoded(&mut self, mut from: &[u8]) -> Option<()> {
         while !from.is_empty() {
             let number = u32::from_le_bytes(*from.split_off(..4)?.first_chunk()?) as usize;
-            let mut page = Page { used: u32::from_le_bytes(*from.split_off(..4)?.first_chunk()?), words: None };
-            if !page.is_full() {
-                let words = from.split_off(..PAGE_BYTES)?.as_chunks::<8>().0;
-                let words: Box<[u64]> = words.iter().map(|word| u64::from_le_bytes(*word)).collect();
-                let used: u32 = words.iter().map(|word| word.count_ones()).sum();
-                page.words = Some(words.try_into().ok().filter(|_| used == page.used && used > 0)?);
-            }
+            let used = u32::from_le_bytes(*from.split_off(..4)?.first_chunk()?);
+            let page = match u64::from(used) {
+                PAGE => Page { used, ..Page::default() },
+                _ => Page::decode(used, from.split_off(..PAGE_BYTES)?)?,
+            };
             if number < self.pages.len() {
                 return None;
             }
@@ -233,6 +298,15 @@ impl PartialEq for Bitmap {
 mod tests {
     use super::*;
 
+    /// Gives a number below its argument.
+    fn random() -> impl FnMut(u64) -> u64 {
+        let mut state = 7_u64;
+        move |n| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) % n
+        }
+    }
+
     #[test]
     fn a_sparse_set_is_small_and_comes_back() {
         let mut set = Bitmap::default();
@@ -252,12 +326,44 @@ mod tests {
     #[test]
     fn only_pages_that_are_neither_empty_nor_full_take_memory() {
         let mut set = Bitmap::default();
-        let pages = |set: &Bitmap| set.mem_bytes() / PAGE_BYTES;
+        let pages = |set: &Bitmap| set.mem_bytes() / size_of::<[Group; GROUPS]>();
         assert_eq!((set.change(70..5 * PAGE + 3, true), pages(&set)), (5 * PAGE - 67, 2));
         assert_eq!([69, 70, 5 * PAGE + 2, 5 * PAGE + 3].map(|block| set.contains(block)), [false, true, true, false]);
         assert_eq!((set.change(0..71, true), pages(&set)), (70, 1));
         assert!(set.remove(PAGE + 9) && set.contains(PAGE + 8) && set.contains(2 * PAGE - 1) && pages(&set) == 2);
         assert_eq!((set.change(PAGE..9 * PAGE, false), pages(&set), set.len()), (4 * PAGE + 2, 0, PAGE));
+    }
+
+    #[test]
+    fn memory_grows_with_the_number_of_gaps() {
+        // Every other run of so many blocks is used.
+        let kib_per_gib = |run: u64| {
+            let mut set = Bitmap::default();
+            (1..PAGE).step_by(2 * run as usize).for_each(|first| _ = set.change(first..first + run, true));
+            set.mem_bytes() >> 10
+        };
+        assert_eq!([1024, 128, 1].map(kib_per_gib), [4, 18, 34]);
+    }
+
+    #[test]
+    fn after_random_changes_it_has_the_bits_of_a_plain_bitmap() {
+        let (mut set, mut plain, mut below) = (Bitmap::default(), vec![false; 2 * PAGE as usize], random());
+        for round in 0..40 {
+            for _ in 0..200 {
+                let (first, longest, used) = (below(2 * PAGE), 1 << below(16), below(2) == 0);
+                let end = (first + 1 + below(longest)).min(2 * PAGE);
+                let blocks = &mut plain[first as usize..end as usize];
+                assert_eq!(set.change(first..end, used), blocks.iter().filter(|was| **was != used).count() as u64);
+                blocks.fill(used);
+            }
+            let (raw, _) = set.encode(0, usize::MAX);
+            let bytes = plain.chunks(8).map(|bits| bits.iter().rfold(0, |byte, bit| byte << 1 | u8::from(*bit)));
+            let stored = raw.chunks(8 + PAGE_BYTES).flat_map(|page| &page[8..]);
+            assert!(stored.copied().eq(bytes), "round {round}");
+            let mut back = Bitmap::default();
+            back.append_encoded(&raw).unwrap();
+            assert!(back == set && back.mem_bytes() == set.mem_bytes(), "round {round}");
+        }
     }
 
     #[test]
@@ -283,12 +389,7 @@ mod tests {
 
     #[test]
     fn the_last_absent_run_is_the_one_that_a_plain_search_finds() {
-        let mut set = Bitmap::default();
-        let mut random = 7_u64;
-        let mut below = |n: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (random >> 33) % n
-        };
+        let (mut set, mut below) = (Bitmap::default(), random());
         let mut at = 0;
         while at < 5000 {
             let (gap, used) = (below(40) * below(5), 1 + below(60) * below(3));
