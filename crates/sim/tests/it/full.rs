@@ -115,8 +115,10 @@ fn a_disk_without_space_for_two_copies_of_all_objects_recovers_them_while_client
     c.run(20);
     c.command(&json!({"prefix": "osd unset", "key": "pause"}));
     // Transfers start again while all space is promised.
-    c.world.run_for(Duration::from_millis(600));
-    c.world.lose_sessions(6);
+    for _ in 0..20 {
+        c.world.run_for(Duration::from_millis(100));
+        c.world.lose_sessions(3);
+    }
     c.more_writes(600);
     c.command(&json!({"prefix": "osd unset", "key": "norecover"}));
     c.settle();
