@@ -274,6 +274,9 @@ def by_read(case, damage):
 
 def reason(said):
     """The first words of a line that says why a store does not open, without places and numbers."""
+    # How these fail depends on where their blocks were.
+    if 'from the store: meta/' in said:
+        return "cannot use its store: the OSD's own objects cannot be read"
     said = re.split(r'/store: |/store/|exits: |ERROR |^osd\.\d+: ', said)[-1]
     return re.sub(r'\d+', 'N', re.split(r' \(|; |, but |, and what ', said)[0])
 
