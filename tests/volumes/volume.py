@@ -90,8 +90,15 @@ class Volume:
 
     def detach(self) -> None:
         """Unmounts everything. After `kill`, the file system can no longer write to the image."""
-        if self.path.is_mount():
-            run('umount', self.path, timeout=ATTACH_MAX)
+        give_up = time.monotonic() + ATTACH_MAX
+        while self.path.is_mount():
+            try:
+                run('umount', self.path, timeout=ATTACH_MAX)
+            except RuntimeError:
+                # A killed server's asynchronous I/O can keep files open after the process is gone.
+                if time.monotonic() > give_up:
+                    raise
+                time.sleep(0.1)
         if self.daemon:
             self.daemon.terminate()
             self.daemon.wait(ATTACH_MAX)
