@@ -99,6 +99,7 @@ impl Page {
         if changed == 0 {
             return 0;
         }
+        // Without groups, `before` is all ones or all zeros, as every other word.
         let uniform = || Box::new(std::array::from_fn(|_| Group { full: before, ..Group::default() }));
         self.groups.get_or_insert_with(uniform)[n / 64].set_word(n % 64, before ^ changed);
         self.mixed = self.mixed + u32::from(is_mixed(before ^ changed)) - u32::from(is_mixed(before));
