@@ -329,6 +329,8 @@ def a_host_is_drained_and_removed(d: Deployment) -> None:
     new.ok("mkdir", "/mnt/one")
     new.spirula("disk", "add", "/mnt/one")
     [osd] = d.osds(new)
+    # A folder weighs as much as this machine has free space. Beside hosts of 3 GiB, CRUSH may then not find three hosts.
+    d.client.ok("ceph", "osd", "crush", "reweight", f"osd.{osd}", "0.003")
     until("it has data", lambda: d.ceph("pg", "ls-by-osd", str(osd))["pg_stats"])
     d.wait_clean()
     line = d.hosts[0].refused("host", "rm", "host4")
