@@ -297,6 +297,12 @@ impl Primary {
     /// of an earlier interval runs.
     pub(crate) fn enter_recovered(&mut self, pg: &mut PgCopy, env: &mut Env) {
         self.set_stage(pg, env, Stage::Recovered);
+        // The peers' infos are from before recovery, and an OSD that misses many objects is not chosen as primary.
+        for (osd, missing) in &self.peers.missing {
+            if let Some(info) = self.peers.info.get_mut(osd) {
+                info.stats.stats.sum.num_objects_missing = missing.len() as i64;
+            }
+        }
         if pg.ua.acting != pg.ua.up && self.choose_acting(pg, env, true, false) == Chosen::Change {
             return;
         }
