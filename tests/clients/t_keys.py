@@ -4,6 +4,7 @@ import os
 import struct
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from cluster import ROOT, Cluster, run
 
@@ -83,6 +84,22 @@ def capabilities_allow_what_they_allow_on_ceph(t):
         done = c.run('/usr/bin/python3', os.path.join(folder, 'capabilities.py'), '--conf', c.conf, '--expect',
                      os.path.join(folder, 'capabilities.tsv'), rc=None, timeout=280)
         assert done.rc == 0, done.text[-4000:]
+
+
+@test
+def clients_that_start_without_a_quorum_continue_when_it_is_back(t):
+    with Cluster(t.binary, ['--mons', '3', '--osds', '3', *WITH_KEYS]) as c, ThreadPoolExecutor(8) as clients:
+        c.pool('p', app='rbd')
+        c.wait_clean()
+        c.kill_all(only=['mon.b', 'mon.c'])
+        time.sleep(3)
+        waiting = [clients.submit(c.run, *command, timeout=45) for command in programs(c)]
+        # Long enough for each of them to get a session without a global id.
+        time.sleep(4)
+        assert not any(client.done() for client in waiting)
+        c.start('mon.b')
+        for client in waiting:
+            client.result()
 
 
 def no_key_is_logged(c, keys):

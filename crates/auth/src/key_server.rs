@@ -8,6 +8,10 @@ use crate::authorizer::Authorizer;
 use crate::wire::{AuthTicket, ServiceTicket, TicketBlob, TicketGrant, TicketInfo, seal};
 use crate::{CryptoKey, Entity, EntityAuth, EntityType, KeyType, Lifetimes, Random, ServiceKeys, Usage};
 
+/// How long tickets for services are valid if a monitor without a quorum has no global id for the client. Ceph's clients
+/// keep their tickets when they get an id later, and services refuse a ticket for another id.
+const LIFETIME_WITHOUT_ID: Duration = Duration::from_secs(3);
+
 /// Where the monitors keep who has which key.
 pub trait Entities {
     fn entity(&self, entity: &Entity) -> Option<EntityAuth>;
@@ -67,7 +71,8 @@ impl KeyServer<'_> {
             EntityType::Mon => (lifetimes.service, who.key_type.min(key.kind()), None),
             _ => (lifetimes.service, who.key_type.min(key.kind()), caps.remove(service.name())),
         };
-        let validity = lifetime.min(valid_max);
+        let is_provisional = who.global_id == 0 && service != EntityType::Auth && who.entity.kind != EntityType::Mon;
+        let validity = if is_provisional { LIFETIME_WITHOUT_ID } else { lifetime }.min(valid_max);
         let ticket = AuthTicket {
             entity: who.entity.clone(),
             global_id: who.global_id,

@@ -240,19 +240,21 @@ impl MonSession {
     /// encrypted with it, so that nobody else can take the id over (CVE-2021-20288).
     fn check_global_id(&mut self, request: &Authenticate, keys: &KeyServer) -> Result<Option<CryptoKey>, Refusal> {
         let old = &request.old_ticket;
-        if self.status == GlobalIdStatus::NewPending {
-            if !old.blob.is_empty() {
-                return Err(Refusal::SuperfluousTicket(self.entity.clone()));
-            }
-            self.status = if request.may_omit_ticket { GlobalIdStatus::NewNotExposed } else { GlobalIdStatus::New };
-            return Ok(None);
-        }
         let sealing = keys.service_keys.of(EntityType::Auth);
         if !old.blob.is_empty() && sealing.is_none_or(|keys| keys.is_newer(old.secret_id)) {
             return Err(Refusal::Behind(self.entity.clone()));
         }
         let key = sealing.and_then(|keys| keys.get(old.secret_id));
         let info = key.and_then(|key| open::<TicketInfo>(key, Usage::TicketInfo, &old.blob).ok());
+        if self.status == GlobalIdStatus::NewPending {
+            // A monitor without a quorum issues tickets without a global id. Ceph's clients present them until they get
+            // another one, so a refusal would lock them out for good.
+            if !old.blob.is_empty() && info.is_none_or(|info| info.ticket.global_id != 0) {
+                return Err(Refusal::SuperfluousTicket(self.entity.clone()));
+            }
+            self.status = if request.may_omit_ticket { GlobalIdStatus::NewNotExposed } else { GlobalIdStatus::New };
+            return Ok(None);
+        }
         if let Some(info) = info.filter(|info| info.ticket.global_id == self.global_id) {
             self.status = GlobalIdStatus::Reclaimed;
             return Ok(Some(info.session_key));
@@ -290,5 +292,72 @@ impl MonSession {
         services
             .filter_map(|service| Some(keys.issue(service, &who, random)?.grant(session_key, None, random)))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use types::UTime;
+
+    use super::*;
+    use crate::wire::{ServiceTicket, TicketBlob};
+    use crate::{Keyring, Lifetimes, Policy, ServiceKeys};
+
+    const NOW: UTime = UTime { sec: 1_700_000_000, nsec: 0 };
+
+    /// A monitor, and a client that always presents the last ticket of its session, as Ceph's do.
+    struct Logins {
+        key: CryptoKey,
+        service_keys: ServiceKeys,
+        random: Random,
+        ticket: TicketBlob,
+    }
+
+    impl Logins {
+        fn new() -> Self {
+            let mut random = Random::new([3; 32]);
+            let service_keys = ServiceKeys::default().next(NOW, Lifetimes::default(), KeyType::Aes, &mut random);
+            let key = CryptoKey::generate(KeyType::Aes, NOW, &mut random);
+            Self { key, service_keys: service_keys.unwrap(), random, ticket: TicketBlob::default() }
+        }
+
+        /// Logs in with a new global id. Returns how long the ticket for OSDs is valid.
+        fn with_new_id(&mut self, global_id: u64) -> Result<Duration, Refusal> {
+            let entity: Entity = "client.admin".parse().unwrap();
+            let mut entities = Keyring::default();
+            let caps = [("mon".to_owned(), "allow *".to_owned())].into();
+            entities.0.insert(entity.clone(), EntityAuth { key: self.key.clone(), caps });
+            let policy = Policy::default();
+            let keys = KeyServer { entities: &entities, service_keys: &self.service_keys, policy: &policy, now: NOW };
+
+            let (mut session, _) = MonSession::start(entity, global_id, true, &mut self.random);
+            let request = Authenticate {
+                client_challenge: 1,
+                proof: proof(&self.key, session.challenge, 1),
+                old_ticket: self.ticket.clone(),
+                other_keys: EntityType::Osd.code(),
+                may_omit_ticket: false,
+            };
+            let mut e = Encoder::new(0);
+            let session_key = session.authenticate(&request, 0, &keys, &mut self.random, &mut e)?.session.key;
+
+            let d = &mut Decoder::new(e.finish());
+            self.ticket = denc::from_bytes(d.get::<TicketGrants>()?.grants.remove(0).blob)?;
+            let (_connection_secret, for_services) = (d.blob()?, d.blob()?);
+            let for_osds = denc::from_bytes::<TicketGrants>(for_services)?.grants.remove(0).ticket;
+            Ok(open::<ServiceTicket>(&session_key, Usage::TicketSessionKey, &for_osds).unwrap().validity.to_duration())
+        }
+    }
+
+    #[test]
+    fn a_client_that_logged_in_without_a_global_id_gets_one_later() {
+        let mut logins = Logins::new();
+        for _ in 0..2 {
+            assert_eq!(logins.with_new_id(0), Ok(Duration::from_secs(3)));
+        }
+        assert_eq!(logins.with_new_id(4100), Ok(Lifetimes::default().service));
+        assert!(matches!(logins.with_new_id(4101), Err(Refusal::SuperfluousTicket(_))));
     }
 }

@@ -103,7 +103,7 @@ impl Mon {
         }
     }
 
-    /// Without a quorum, a client keeps the id that it claims to have, and gets no new one.
+    /// Without a quorum, a client keeps the id that it claims to have. A new client has 0 until it reaches a quorum.
     fn answer_auth_without_quorum(&mut self, cx: &mut Cx) {
         let now = cx.now.mono;
         let waited = |a: &PendingAuth| now.saturating_sub(a.since) >= NO_QUORUM_AUTH_DELAY;

@@ -47,6 +47,16 @@ pub(crate) struct Admitted {
     pub caps: String,
 }
 
+impl Admitted {
+    /// What the peer is called here, if it calls itself `claimed`. An OSD has only the number of its key. Clients have no
+    /// number at first, and keep 0 if their first monitor had no quorum; OSDs would take the writes of two such clients
+    /// for repetitions of each other.
+    pub fn name(&self, claimed: EntityName) -> EntityName {
+        let has_no_number = claimed.num < 0 || claimed == EntityName::client(0);
+        if has_no_number || claimed.is_osd() { self.name } else { claimed }
+    }
+}
+
 /// An authentication request on an incoming connection.
 #[derive(Debug)]
 pub(crate) struct Request {
@@ -295,6 +305,14 @@ mod tests {
             let tickets = self.answer(&mut session, proof);
             client.finish(7, tickets, Duration::ZERO).unwrap();
             (client, session)
+        }
+    }
+
+    #[test]
+    fn a_client_without_a_number_is_known_by_its_global_id() {
+        let admitted = Admitted { name: EntityName::client(4100), caps: String::new() };
+        for (claimed, known) in [(-1, 4100), (0, 4100), (4007, 4007)] {
+            assert_eq!(admitted.name(EntityName::client(claimed)), EntityName::client(known));
         }
     }
 

@@ -414,9 +414,8 @@ impl<N: Node> Shell<N> {
                 let msgr::PeerInfo { mut name, addrs, features, global_id, entity } = peer;
                 let mut caps = String::new();
                 if let Some(admitted) = admitted {
+                    name = admitted.name(name);
                     caps = admitted.caps;
-                    // Clients do not have a number of their own at first, and an OSD has only that of its key.
-                    name = if name.num < 0 || name.is_osd() { admitted.name } else { name };
                 }
                 if incoming && self.lending.has_workers() {
                     self.lend(conn);
