@@ -198,6 +198,8 @@ const KEPT: &[&str] = &[
     "have",
     "snap",
     "nspace",
+    "tunables",
+    "choose_total_tries",
 ];
 
 /// Objects whose keys are names (of applications, checks, versions or daemons) and not fields: all are kept.

@@ -26,7 +26,8 @@ fn is_below(f: &Facts, id: PgId, pg: &PgFacts) -> bool {
 pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     let mut groups: BTreeMap<(PoolId, usize), Vec<PgId>> = BTreeMap::new();
     let is_explained = |id: &PgId| {
-        found.iter().any(|x| x.cause == "device-rule" && x.pgs.contains(id)) || no_place::is_alone(f, id.pool)
+        found.iter().any(|x| ["device-rule", "uneven-weights"].contains(&x.cause) && x.pgs.contains(id))
+            || no_place::is_alone(f, id.pool)
     };
     for (id, pg) in f.pgs.iter().filter(|(id, pg)| is_below(f, **id, pg) && !is_explained(id)) {
         groups.entry((id.pool, pg.acting.len())).or_default().push(*id);

@@ -28,6 +28,7 @@ mod rule_size;
 mod slow;
 mod slow_disk;
 mod stale;
+mod uneven_weights;
 mod unfound;
 mod unscrubbed;
 mod upmap;
@@ -53,6 +54,7 @@ const CAUSES: &[Cause] = &[
     rule_size::find,
     device_rule::find,
     all_out::find,
+    uneven_weights::find,
     below_min_size::find,
     no_place::find,
     pg_limit::find,

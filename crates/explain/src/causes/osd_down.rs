@@ -10,7 +10,7 @@ use crate::safety;
 use crate::words;
 
 /// Causes that say why a PG has too few copies. Others may name the same PGs for another reason.
-const OF_MISSING_COPIES: [&str; 13] = [
+const OF_MISSING_COPIES: [&str; 14] = [
     "stale",
     "down",
     "incomplete",
@@ -20,6 +20,7 @@ const OF_MISSING_COPIES: [&str; 13] = [
     "all-out",
     "below-min-size",
     "no-place",
+    "uneven-weights",
     "peering",
     "osd-died",
     "osd-hangs",

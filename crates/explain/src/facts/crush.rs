@@ -23,6 +23,8 @@ pub struct Rule {
     take: i64,
     /// The smallest and largest pool size that it accepts; from release 17 on, rules accept any.
     pub sizes: Option<(usize, usize)>,
+    /// Whether it overrides how often CRUSH tries.
+    sets_tries: bool,
 }
 
 /// See the file's documentation.
@@ -31,6 +33,8 @@ pub struct Crush {
     buckets: SortedMap<i64, Bucket>,
     classes: SortedMap<OsdId, String>,
     pub rules: SortedMap<i64, Rule>,
+    /// The tunable `choose_total_tries`; 0 if it is unknown.
+    total_tries: u32,
 }
 
 impl Crush {
@@ -45,6 +49,7 @@ impl Crush {
             buckets: items(dump, "buckets").map(|b| (int(b, "id"), bucket(b))).collect(),
             classes: items(dump, "devices").map(class).filter(|(_, c)| !c.is_empty()).collect(),
             rules: items(dump, "rules").map(|r| (int(r, "rule_id"), rule(r))).collect(),
+            total_tries: int(&dump["tunables"], "choose_total_tries") as u32,
         }
     }
 
@@ -114,6 +119,32 @@ impl Crush {
         Some(buckets.iter().filter(|id| self.buckets[id].kind == *domain && is_usable(id)).count())
     }
 
+    /// The failure domains of a rule, each with the chance that one try of CRUSH ends at one of its OSDs, the likeliest
+    /// first; `None` if the rule is too complex.
+    pub fn shares(&self, rule: i64, override_weight: &dyn Fn(OsdId) -> f64) -> Option<Vec<(String, f64)>> {
+        let rule = self.rules.get(&rule)?;
+        let (_, domain) = rule.shape.as_ref()?;
+        let osds = |top: i64| {
+            let items = self.buckets_under(top).into_iter().flat_map(|id| &self.buckets[&id].items);
+            items.filter(|(id, w)| *id >= 0 && *w > 0).map(|(id, w)| (*id as OsdId, *w as f64))
+        };
+        let total: f64 = osds(rule.take).map(|(_, weight)| weight).sum();
+        let share = |(osd, weight): (OsdId, f64)| weight * override_weight(osd) / total;
+        let mut shares: Vec<(String, f64)> = if domain == "osd" {
+            osds(rule.take).map(|osd| (format!("osd.{}", osd.0), share(osd))).collect()
+        } else {
+            let domains = self.buckets_under(rule.take).into_iter().filter(|id| self.buckets[id].kind == *domain);
+            domains.map(|id| (self.buckets[&id].name.clone(), osds(id).map(share).sum())).collect()
+        };
+        shares.sort_by(|a, b| b.1.total_cmp(&a.1));
+        Some(shares)
+    }
+
+    /// How often CRUSH tries to place a copy; `None` if that is unknown, or if the rule has a number of its own.
+    pub fn tries(&self, rule: i64) -> Option<u32> {
+        (!self.rules.get(&rule)?.sets_tries && self.total_tries > 0).then_some(self.total_tries)
+    }
+
     fn buckets_under(&self, top: i64) -> SortedSet<i64> {
         let mut found = SortedSet::new();
         let mut left = vec![top];
@@ -140,7 +171,8 @@ fn rule(v: &Value) -> Rule {
     let steps: Vec<&Value> = items(v, "steps").filter(|s| !text(s, "op").starts_with("set_")).collect();
     let size = |key: &str| int(v, key).max(0) as usize;
     let sizes = v["max_size"].is_number().then(|| (size("min_size"), size("max_size")));
-    let mut rule = Rule { name: text(v, "rule_name"), sizes, ..Rule::default() };
+    let sets_tries = items(v, "steps").any(|s| text(s, "op") == "set_choose_tries");
+    let mut rule = Rule { name: text(v, "rule_name"), sizes, sets_tries, ..Rule::default() };
     if let [take, choose, emit] = steps[..] {
         let op = text(choose, "op");
         let known = text(take, "op") == "take" && text(emit, "op") == "emit" && int(choose, "num") == 0;
