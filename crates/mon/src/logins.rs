@@ -185,6 +185,10 @@ impl Mon {
     /// A client that has logged in wants more tickets, or a daemon its rotating keys.
     pub(crate) fn on_ticket_request(&mut self, cx: &mut Cx, conn: ConnId, tid: u64, m: MAuth) {
         let Some(Login::Session(session)) = self.logins.0.get_mut(&conn) else { return };
+        // There was no quorum to give it an id. Any answer would make librados finish connecting, as `client.0`.
+        if session.global_id() == 0 {
+            return;
+        }
         let (server, random) = self.keys.server(&self.state, cx.now.wall);
         let answer = session.handle(m.auth_payload, 0, &server, random);
         let mut reply = MAuthReply { protocol: METHOD_CEPHX, global_id: session.global_id(), ..MAuthReply::default() };

@@ -18,6 +18,8 @@ pub struct Cluster {
     pub mono: Duration,
     /// How many seconds the monitor's clock is ahead.
     pub clock_ahead: u32,
+    /// Nothing is committed, so the monitor cannot be elected.
+    pub disk_hangs: bool,
     pub sent: VecDeque<(ConnId, Message)>,
     pub auth: Vec<(ConnId, AuthReply)>,
     /// The keys that the monitor has used for connections to other monitors.
@@ -94,6 +96,7 @@ impl Cluster {
             store,
             mono: Duration::from_secs(100),
             clock_ahead: 0,
+            disk_hangs: false,
             sent: VecDeque::new(),
             auth: vec![],
             monitor_keys: vec![],
@@ -131,6 +134,7 @@ impl Cluster {
             self.mon.handle(self.now(), &self.store, input, &mut out);
             for output in out {
                 match output {
+                    Output::Submit { .. } if self.disk_hangs => {}
                     Output::Submit { token, txn } => {
                         self.store.apply(&txn).expect("the model store takes what the monitor writes");
                         self.txns.push(txn);

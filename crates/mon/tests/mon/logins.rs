@@ -1,5 +1,7 @@
 //! Clients and daemons log in with their keys, and with nobody else's.
 
+use std::time::Duration;
+
 use auth::{
     Acceptor, Answer, Authorizer, Client, CryptoKey, EntityType, KeyType, METHOD_CEPHX, Random, SECURE_SECRET_LEN,
     Session, TicketKeys, monitor_authorizer,
@@ -50,6 +52,10 @@ impl Cluster {
             secure: true,
             from: CLIENT_IP,
         });
+        if self.auth.is_empty() {
+            // A monitor without a quorum lets clients wait.
+            self.pass(1);
+        }
         let at = self.auth.iter().position(|(c, _)| *c == conn).expect("an answer");
         self.auth.remove(at).1
     }
@@ -147,6 +153,21 @@ fn tickets_stay_valid_over_a_restart_and_are_renewed_before_they_expire() {
         assert_eq!(c.renew(&mut again), 1);
         assert!(again.client.authorizer(EntityType::Osd, c.mono, &mut random()).is_some());
     }
+}
+
+#[test]
+fn a_client_without_a_global_id_is_not_sent_more_tickets() {
+    let mut c = Cluster::new();
+    let admin = c.admin();
+    let mut c = Cluster::on(c.store, &[]);
+    c.disk_hangs = true;
+    c.input(Input::Start);
+    let mut admin = c.log_in(&admin, ENTITY_TYPE_CLIENT).unwrap();
+    assert_eq!(admin.peer.global_id, 0, "there is no quorum");
+    let later = c.mono + Duration::from_secs(3);
+    let auth_payload = admin.client.poll_request(later, &mut random()).expect("its tickets have expired");
+    c.send(admin.conn, MAuth { protocol: METHOD_CEPHX, auth_payload, ..MAuth::default() });
+    assert!(c.received(admin.conn).is_empty());
 }
 
 fn client_key() -> CryptoKey {
