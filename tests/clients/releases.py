@@ -34,6 +34,7 @@ OTHER_RESULTS = {
     "native.": "`spirula ceph` and `spirula rados` print what those of 16.2 do",
     "package.": "no client of Ceph",
     "rbd.commands_about": "other words",
+    "rbd_own.a_pool_has_either": "newer ones refuse to set `rbd_validate_pool` for a pool",
     "rbd_own.both_print_the_same": "`spirula rbd` prints what that of 16.2 does",
 }
 
@@ -41,6 +42,7 @@ OTHER_RESULTS = {
 #: to run in the first one.
 ENTER = """
 root=$1; work=$2; shift
+mount --bind "$root" "$root"  # tests that make mount namespaces need a root that is a mount point
 while [ "$1" != -- ]; do
   mkdir -p "$root$1"; mount --rbind "$1" "$root$1"; shift
 done
