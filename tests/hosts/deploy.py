@@ -350,6 +350,12 @@ def monitors_are_stopped_at_once(d: Deployment) -> None:
         token = token_in(hosts[0].spirula("host", "token"))
         assert token
         host.spirula("host", "join", hosts[0].addr, "--token", token)
+    # The first host has not heard of the other monitors yet, but needs one of them to release its turn.
+    hosts[0].spirula("host", "stop")
+    turns = json.loads(hosts[2].ok("ceph", "config-key", "dump", "spirula/restarting/"))
+    assert not turns, turns
+    hosts[0].spirula("host", "start")
+    until("three monitors", lambda: len(json.loads(hosts[2].ok("ceph", "quorum_status"))["quorum"]) == 3)
     running = [host.start(d.net.program, "host", "stop") for host in hosts[:2]]
     ended = [process.wait(240) for process in running]
     assert any(ended), "both were stopped"

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use serde_json::{Value, json};
 
 use super::turn::Turn;
-use super::{Cluster, drain, init, service, wait};
+use super::{Cluster, drain, init, mon_host, service, wait};
 use crate::dir::{ClusterDir, Daemon};
 use crate::{disk, interrupt, lock, process, tools};
 
@@ -292,6 +292,8 @@ fn stop_and_check(
     turn: &Turn<'_>,
 ) -> Result<Option<String>> {
     let mut cluster = Cluster::open(dir)?;
+    // The turn is released at another monitor, which `ceph.conf` may not name yet. If this fails, the turn expires.
+    let _ = mon_host::update_from(dir, &mut cluster);
     let (mut ids, mut pgs) = (Vec::new(), BTreeSet::new());
     for id in running.iter().filter_map(|daemon| daemon.osd_id()) {
         pgs.extend(wait::pgs_on(&mut cluster, id.into())?);
