@@ -17,10 +17,29 @@ pub(super) fn is_alone(f: &Facts, id: PoolId) -> bool {
     down_osds_of(f, id).is_empty() && !f.pools.get(&id).is_none_or(has_place)
 }
 
+/// Whether the map gives a PG fewer OSDs than its pool has copies.
+pub(super) fn lacks_osds(pool: &PoolFacts, pg: &PgFacts) -> bool {
+    pg.up.len() < pool.size && (pg.is("undersized") || pg.is("remapped"))
+}
+
+/// Adds what such PGs mean for clients and for the cluster's health.
+pub(super) fn with_effect(finding: Finding, pool: &PoolFacts, is_available: bool) -> Finding {
+    Finding {
+        io: match is_available {
+            true => "not affected".into(),
+            false => format!("blocked: min_size requires {}", words::count(pool.min_size as u64, "copy")).into(),
+        },
+        health: match is_available {
+            true => codes(&["PG_DEGRADED", "OBJECT_MISPLACED"]),
+            false => codes(&["PG_AVAILABILITY", "PG_DEGRADED", "OBJECT_MISPLACED"]),
+        },
+        ..finding
+    }
+}
+
 pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     for (id, pool) in &f.pools {
-        let lacks_osds = |pg: &PgFacts| pg.up.len() < pool.size && (pg.is("undersized") || pg.is("remapped"));
-        let pgs: Vec<PgId> = f.pgs_of(*id).filter(|(_, pg)| lacks_osds(pg)).map(|(id, _)| *id).collect();
+        let pgs: Vec<PgId> = f.pgs_of(*id).filter(|(_, pg)| lacks_osds(pool, pg)).map(|(id, _)| *id).collect();
         // An OSD that is down but still in keeps its place: that is another cause.
         let Some(domains) = f.crush.domains(pool.rule, &|osd| f.is_in(osd)) else { continue };
         let is_explained =
@@ -58,10 +77,6 @@ fn finding(f: &Facts, id: PoolId, pgs: Vec<PgId>, domains: usize) -> Option<Find
             true => "intact: OSDs that are out still have and serve their copies".into(),
             false => "intact, with fewer copies than intended".into(),
         },
-        io: match is_available {
-            true => "not affected".into(),
-            false => format!("blocked: min_size requires {}", words::count(pool.min_size as u64, "copy")).into(),
-        },
         waiting: Waiting::no(match domain.as_str() {
             "osd" => "will not help: there is no OSD for the missing copies".to_owned(),
             domain => format!("will not help: the missing copies need an OSD on another {domain}"),
@@ -70,11 +85,7 @@ fn finding(f: &Facts, id: PoolId, pgs: Vec<PgId>, domains: usize) -> Option<Find
         osds: out.into_iter().chain(down).collect(),
         pools: vec![id],
         pgs,
-        health: match is_available {
-            true => codes(&["PG_DEGRADED", "OBJECT_MISPLACED"]),
-            false => codes(&["PG_AVAILABILITY", "PG_DEGRADED", "OBJECT_MISPLACED"]),
-        },
-        ..Finding::new("no-place", severity, sentence)
+        ..with_effect(Finding::new("no-place", severity, sentence), pool, is_available)
     })
 }
 

@@ -3,10 +3,11 @@
 
 use types::{OsdId, PgId, PoolId};
 
+use super::no_place::{lacks_osds, with_effect};
 use super::{RECOVERY_TRAFFIC, down_osds_of};
 use crate::command::Command;
 use crate::facts::{Facts, PgFacts};
-use crate::finding::{Advice, Finding, Safety, Severity, Waiting, codes};
+use crate::finding::{Advice, Finding, Safety, Severity, Waiting};
 use crate::safety;
 use crate::words;
 
@@ -48,10 +49,8 @@ impl Odds {
 
 pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     for (id, pool) in &f.pools {
-        let lacks_osds = |(id, pg): &(&PgId, &PgFacts)| {
-            pg.up.len() < pool.size && (pg.is("undersized") || pg.is("remapped")) && !f.upmaps.contains_key(id)
-        };
-        let pgs: Vec<PgId> = f.pgs_of(*id).filter(lacks_osds).map(|(id, _)| *id).collect();
+        let is_short = |(id, pg): &(&PgId, &PgFacts)| lacks_osds(pool, pg) && !f.upmaps.contains_key(id);
+        let pgs: Vec<PgId> = f.pgs_of(*id).filter(is_short).map(|(id, _)| *id).collect();
         // An OSD that is down but still in keeps its place: that is another cause.
         if pgs.is_empty() || down_osds_of(f, *id).into_iter().any(|osd| f.is_in(osd)) {
             continue;
@@ -81,25 +80,18 @@ fn finding(f: &Facts, id: PoolId, pgs: Vec<PgId>, odds: &Odds) -> Finding {
         ),
     };
     let is_available = pgs.iter().all(|id| f.pgs[id].is("active"));
+    let severity = if is_available { Severity::Warning } else { Severity::IoBlocked };
     Finding {
         evidence: vec![evidence],
         data: match pgs.iter().all(|id| f.pgs[id].acting.len() >= pool.size) {
             true => "intact: the OSDs that had the copies before keep and serve them".into(),
             false => "intact, with fewer copies than intended".into(),
         },
-        io: match is_available {
-            true => "not affected".into(),
-            false => format!("blocked: min_size requires {}", words::count(pool.min_size as u64, "copy")).into(),
-        },
         waiting: Waiting::no("will not help: CRUSH has the same result until its map changes"),
         advice: advice(odds),
         pools: vec![id],
         pgs,
-        health: match is_available {
-            true => codes(&["PG_DEGRADED", "OBJECT_MISPLACED"]),
-            false => codes(&["PG_AVAILABILITY", "PG_DEGRADED", "OBJECT_MISPLACED"]),
-        },
-        ..Finding::new("uneven-weights", if is_available { Severity::Warning } else { Severity::IoBlocked }, sentence)
+        ..with_effect(Finding::new("uneven-weights", severity, sentence), pool, is_available)
     }
 }
 
