@@ -159,8 +159,7 @@ def hosts_are_stopped_at_once(d: Deployment) -> None:
     assert sorted(process.returncode for process in running) == [0, 1], errors
     assert "nothing was stopped" in "".join(errors), errors
     print(f"  the longest write took {longest:.1f} s")
-    # A client whose only OSD stops while it connects asks for a new map after 15 s at most (`objecter_timeout` and a tick).
-    assert longest < 20, "data was unavailable"
+    assert longest < 15, "data was unavailable"
     for host in d.hosts[:2]:
         host.spirula("host", "start")
     d.wait_clean()

@@ -1,6 +1,7 @@
 //! Sessions of clients and daemons, with their subscriptions.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use auth::caps::MonCaps;
 use auth::{Entity, EntityType};
@@ -21,6 +22,8 @@ pub struct Session {
     pub subs: SortedMap<String, SubscribeItem>,
     /// The newest OSD map that was sent.
     pub osd_epoch: Epoch,
+    /// When it last got an OSD map that it had subscribed to.
+    pub osd_map_fetched_at: Option<Duration>,
     /// The settings that were sent last.
     pub config: Option<SortedMap<String, String>>,
 }
@@ -43,6 +46,7 @@ impl Sessions {
             host: String::new(),
             subs: SortedMap::new(),
             osd_epoch: 0,
+            osd_map_fetched_at: None,
             config: None,
         };
         self.open.insert(conn, session);

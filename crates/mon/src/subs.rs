@@ -1,6 +1,7 @@
 //! Subscriptions: maps, settings, the cluster log, and PGs to create.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use auth::Protection;
 use bytes::Bytes;
@@ -22,6 +23,9 @@ type Creates = BTreeMap<i64, Vec<(PgId, (Epoch, UTime))>>;
 
 /// Epochs per `MOSDMap` (Ceph: `osd_map_message_max`).
 const MAPS_MAX: Epoch = 40;
+
+/// How long after it has fetched an OSD map a client is told that an OSD is down.
+const RECENT: Duration = Duration::from_secs(30);
 
 /// The subscriptions to the cluster log, with the minimum level of each.
 const LOG_SUBS: [(&str, ClogLevel); 5] = [
@@ -61,6 +65,25 @@ impl Mon {
         for conn in self.sessions.subscribed("osdmap") {
             self.send_osdmap_sub(cx, conn);
         }
+        if self.state.osdmap.marks_osd_down() {
+            self.notify_osd_down(cx);
+        }
+    }
+
+    /// Unlike Ceph, sends the newest map to clients that have recently fetched one. A client whose first OSD stops while it
+    /// connects has no session that could end, and would ask for a map only after 10 to 15 s (Ceph: `Objecter::tick`).
+    fn notify_osd_down(&mut self, cx: &mut Cx) {
+        let (newest, now) = (self.state.osdmap.epoch, cx.now.mono);
+        let mut behind = Vec::new();
+        for (conn, session) in self.sessions.iter_mut() {
+            let is_recent = session.osd_map_fetched_at.is_some_and(|at| now.saturating_sub(at) < RECENT);
+            if is_recent && session.peer.name.is_client() && session.osd_epoch < newest {
+                behind.push((conn, std::mem::replace(&mut session.osd_epoch, newest)));
+            }
+        }
+        for (conn, has) in behind {
+            self.send_maps(cx, conn, has + 1);
+        }
     }
 
     fn send_osdmap_sub(&mut self, cx: &mut Cx, conn: ConnId) {
@@ -76,6 +99,7 @@ impl Mon {
         if let Some(session) = self.sessions.get_mut(conn) {
             session.sent("osdmap", newest.into());
             session.osd_epoch = newest;
+            session.osd_map_fetched_at = Some(cx.now.mono);
         }
     }
 

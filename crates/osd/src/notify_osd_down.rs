@@ -3,7 +3,8 @@
 //! Clients do not follow the map; they ask for the next one when a session with an OSD ends. A client that is only
 //! connecting when its OSD dies gets refused, retries, and asks for a map only once its operation is ten seconds old
 //! (Ceph: `objecter_timeout`, `Objecter::tick`). So does a client that asked but was answered with a map from before
-//! the failure. If it has sessions with other OSDs, this message gets it the map at once.
+//! the failure. If it has sessions with other OSDs, this message gets it the map at once; a new client that has none gets it
+//! from its monitor (`mon/src/subs.rs`).
 //!
 //! The cost is one small message for each client that would have been sent the same map with its next operation.
 
@@ -20,11 +21,6 @@ use crate::sessions::Conn;
 
 /// Clients whose last operation is older have long asked for a map themselves if an operation is stuck.
 const RECENT: Duration = Duration::from_secs(30);
-
-/// Whether an OSD was marked down in this very epoch.
-fn marks_osd_down(map: &OsdMap) -> bool {
-    map.osds().any(|osd| map.is_down(osd) && map.info(osd).down_at == map.epoch)
-}
 
 impl Conn {
     /// Notes that the peer sent an operation and has the map of this epoch.
@@ -45,7 +41,7 @@ impl Conn {
 impl Osd {
     /// Sends the newest map to recently active clients if one of these new maps marks an OSD down.
     pub(crate) fn notify_osd_down(&mut self, cx: &mut Cx, maps: &[Arc<OsdMap>]) {
-        if !maps.iter().any(|map| marks_osd_down(map)) {
+        if !maps.iter().any(|map| map.marks_osd_down()) {
             return;
         }
         let recent = |(conn, c): (&ConnId, &Conn)| Some((*conn, c.recent_client_epoch(cx.now)?));

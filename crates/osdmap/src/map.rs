@@ -157,6 +157,11 @@ impl OsdMap {
         !self.is_up(osd)
     }
 
+    /// Whether an OSD was marked down in this very epoch.
+    pub fn marks_osd_down(&self) -> bool {
+        self.osds().any(|osd| self.is_down(osd) && self.info(osd).down_at == self.epoch)
+    }
+
     pub fn is_destroyed(&self, osd: OsdId) -> bool {
         self.exists(osd) && self.state(osd) & state::DESTROYED != 0
     }

@@ -74,6 +74,30 @@ fn a_onetime_subscription_ends_and_an_old_start_gets_every_increment() {
 }
 
 #[test]
+fn clients_that_have_just_fetched_a_map_are_told_that_an_osd_is_down() {
+    let mut c = Cluster::with_osds(3);
+    let fetch = |c: &mut Cluster, conn| {
+        c.send(conn, subscribe(&[("osdmap", 0, SubscribeItem::ONETIME)]));
+        let got = c.received(conn);
+        let [Body::MOSDMap(m)] = got.as_slice() else { panic!("{got:?}") };
+        m.newest_map
+    };
+    let [old, new, without_map] = [(); 3].map(|()| c.client());
+    fetch(&mut c, old);
+    c.pass(31);
+    let has = fetch(&mut c, new);
+    c.ok(r#"{"prefix":"osd set","key":"noout"}"#);
+    assert_eq!(c.received(new), vec![]);
+    for (osd, epochs) in [(1, vec![has + 1, has + 2]), (2, vec![has + 3])] {
+        c.ok(&format!(r#"{{"prefix":"osd down","ids":["{osd}"]}}"#));
+        let got = c.received(new);
+        let [Body::MOSDMap(m)] = got.as_slice() else { panic!("{got:?}") };
+        assert_eq!(m.incremental_maps.keys().copied().collect::<Vec<_>>(), epochs);
+    }
+    assert_eq!([c.received(old), c.received(without_map)], [vec![], vec![]]);
+}
+
+#[test]
 fn settings_are_sent_to_the_daemons_that_they_apply_to() {
     let mut c = Cluster::new();
     let conn = c.client();
