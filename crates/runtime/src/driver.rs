@@ -274,10 +274,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
         any
     }
 
-    /// The exit code, once all promised writes and messages are done or have timed out.
+    /// The exit code, once all promised writes, messages and logins are done or have timed out.
     fn exit_code(&mut self) -> Option<i32> {
         let (code, until) = self.exit?;
-        let unsent = self.shell.has_unsent(self.sockets.links());
+        let unsent = self.shell.has_unsent(self.sockets.links()) || self.shell.has_unfinished_logins();
         let kept = self.shell.all_committed() || self.store_failed;
         (self.started.elapsed() >= until || (kept && self.workers.finish() && !unsent)).then_some(code)
     }

@@ -110,6 +110,8 @@ pub struct Shell<N> {
     /// What a worker has read for the message that was returned last.
     ahead: Option<Box<Ahead>>,
     reports_sends: bool,
+    /// The node has ended. Nobody is admitted any more.
+    is_exiting: bool,
 }
 
 impl<N: Node> Shell<N> {
@@ -137,6 +139,7 @@ impl<N: Node> Shell<N> {
             lending: Lending::default(),
             ahead: None,
             reports_sends: false,
+            is_exiting: false,
         };
         for (transport, seed) in shell.transports.iter_mut().zip(seeds) {
             transport.messenger.set_random(auth::Random::new(seed));
@@ -360,6 +363,12 @@ impl<N: Node> Shell<N> {
         links.any(|link| self.transmit(link).is_some_and(|tx| !tx.is_empty()))
     }
 
+    /// Whether a peer has been admitted, and its session has not begun yet. A monitor should not exit then: a Ceph client
+    /// stops looking for other monitors once one has admitted it, and resumes only when a session ends.
+    pub fn has_unfinished_logins(&self) -> bool {
+        self.is_monitor() && !self.admitted.is_empty()
+    }
+
     /// The socket address of a connection's peer.
     pub fn peer_of(&self, conn: ConnId) -> Option<SocketAddr> {
         let transport = self.transports.get((conn.0 % ADDRESSES) as usize)?;
@@ -550,7 +559,10 @@ impl<N: Node> Shell<N> {
             Output::Read { token, coll, oid, off, len, fresh } => Effect::Read { token, coll, oid, off, len, fresh },
             Output::AdminReply { id, body } => Effect::AdminReply { id, body },
             Output::Log { level, text } => Effect::Log { level, text },
-            Output::Exit { code } => Effect::Exit { code },
+            Output::Exit { code } => {
+                self.is_exiting = true;
+                Effect::Exit { code }
+            }
         };
         self.effects.push_back(effect);
     }
@@ -626,6 +638,10 @@ impl<N: Node> Shell<N> {
 
     fn auth_reply(&mut self, now: Duration, conn: ConnId, reply: AuthReply) {
         let verdict = match reply {
+            AuthReply::Done { .. } if self.is_exiting => {
+                self.close(conn);
+                return self.reset(conn);
+            }
             AuthReply::Done { name, entity, caps, global_id, payload, session } => {
                 self.admitted.insert(conn, Admitted { name, caps });
                 AuthVerdict::Done { entity, global_id, payload, session }

@@ -6,6 +6,7 @@
 
 mod ceph;
 mod durable;
+mod logins;
 mod scripted;
 mod sockets;
 mod workers;
