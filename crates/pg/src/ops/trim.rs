@@ -1,18 +1,25 @@
 //! Removes a deleted snapshot from a clone. The clone is deleted with its last snapshot, and a whiteout with its last
 //! clone.
 //!
-//! Ceph: `PrimaryLogPG::trim_object`.
+//! Ceph: `PrimaryLogPG::trim_object`. Unlike there, one write removes several clones of an object if their snapshots were
+//! all removed, because each write stores the whole snapset again.
 
-use denc::to_bytes;
-use os::{ReadError, Transaction, TxOp};
+use bytes::Bytes;
+use denc::{ByteStr, to_bytes};
+use os::{Coll, ReadError, Transaction, TxOp};
 use types::{
-    EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, SnapId, SnapSet, features,
+    EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, SnapId, SnapSet, UTime, features,
     object_flag,
 };
 
 use super::exec::{OI_NAME, SS_NAME};
 use super::{OpEnv, WriteSet};
 use crate::object::ObjectContext;
+
+/// How many clones one write removes at most, and how large they may be together. Clients wait while the store frees
+/// their extents.
+const CLONES_MAX: usize = 16;
+const BYTES_MAX: u64 = 64 << 20;
 
 /// Why a clone cannot be trimmed.
 #[derive(Debug, thiserror::Error)]
@@ -44,76 +51,115 @@ pub fn trim_clone(env: &mut OpEnv, clone: &HObject, snap: SnapId) -> Result<Box<
         (false, true) => return Err(TrimError::Lost),
         (false, false) => return Err(TrimError::NoClone),
     }
-    let removed = |s: &SnapId| *s == snap || env.removed_snaps.is_some_and(|r| r.contains(*s));
-    let left: Vec<SnapId> = snaps.into_iter().filter(|s| !removed(s)).collect();
-    let mut trim = Trim { txn: Transaction::new(), log: Vec::new(), stats: ObjectStatSum::default() };
-    let mut version = env.next_version;
-    let coid = clone.clone();
+    let removed_snaps = env.removed_snaps;
+    let is_removed = |s: &SnapId| *s == snap || removed_snaps.is_some_and(|r| r.contains(*s));
+    let left: Vec<SnapId> = snaps.into_iter().filter(|s| !is_removed(s)).collect();
+    let mut trim = Trim::new(env);
     if left.is_empty() {
-        account_removal(&mut head_ctx.ssc, &clone_ctx.obs.oi, &mut trim.stats).ok_or(TrimError::NotInSnapSet)?;
-        trim.log(LogOp::Delete, clone, version, clone_ctx.obs.oi.version, env);
-        trim.txn.push(TxOp::Remove { coll, oid: coid.into() });
-        clone_ctx = ObjectContext::absent(clone.clone());
+        trim.remove_clone(&mut head_ctx.ssc, &clone_ctx.obs.oi).ok_or(TrimError::NotInSnapSet)?;
+        trim.remove_unused_clones(env, &mut head_ctx.ssc, &clone_ctx.obs.oi, is_removed);
     } else {
-        trim.log(LogOp::Modify, clone, version, clone_ctx.obs.oi.version, env);
-        trim.log[0].set_snaps(&left);
-        let oi = &mut clone_ctx.obs.oi;
-        (oi.prior_version, oi.version) = (oi.version, version);
-        let attrs = [(OI_NAME.clone(), to_bytes(oi, features::ALL))].into();
-        trim.txn.push(TxOp::SetAttrs { coll, oid: coid.into(), attrs });
+        let oi = trim.modify(&mut clone_ctx.obs.oi);
+        trim.write.log[0].set_snaps(&left);
+        trim.write.txn.push(TxOp::SetAttrs { coll, oid: clone.clone().into(), attrs: [oi].into() });
+        trim.write.contexts.push(clone_ctx);
         head_ctx.ssc.clone_snaps.insert(clone.snap, left);
     }
-    version.version += 1;
-    let head = clone.head();
-    let before = head_ctx.obs.oi.version;
     if head_ctx.ssc.clones.is_empty() && head_ctx.obs.oi.is_whiteout() {
-        account_object(&head_ctx.obs.oi, &mut trim.stats);
-        trim.log(LogOp::Delete, &head, version, before, env);
-        trim.txn.push(TxOp::Remove { coll, oid: head.clone().into() });
-        head_ctx = ObjectContext::absent(head);
+        trim.remove(&head_ctx.obs.oi);
     } else {
-        trim.log(LogOp::Modify, &head, version, before, env);
         head_ctx.ssc.snaps.clear();
-        let oi = &mut head_ctx.obs.oi;
-        (oi.prior_version, oi.version) = (before, version);
-        let oi = (OI_NAME.clone(), to_bytes(oi, features::ALL));
+        let oi = trim.modify(&mut head_ctx.obs.oi);
         let ss = (SS_NAME.clone(), to_bytes(&head_ctx.ssc, features::ALL));
-        trim.txn.push(TxOp::SetAttrs { coll, oid: head.into(), attrs: [oi, ss].into() });
+        trim.write.txn.push(TxOp::SetAttrs { coll, oid: clone.head().into(), attrs: [oi, ss].into() });
+        trim.write.contexts.push(head_ctx);
     }
-    Ok(Box::new(WriteSet {
-        txn: trim.txn,
-        log: trim.log,
-        contexts: vec![clone_ctx, head_ctx],
-        stats: trim.stats,
-        reply: None,
-        effects: None,
-    }))
+    Ok(trim.write)
 }
 
+/// The write that is being put together.
 struct Trim {
-    txn: Transaction,
-    log: Vec<LogEntry>,
-    stats: ObjectStatSum,
+    write: Box<WriteSet>,
+    coll: Coll,
+    next_version: EVersion,
+    mtime: UTime,
 }
 
 impl Trim {
-    fn log(&mut self, op: LogOp, soid: &HObject, version: EVersion, prior_version: EVersion, env: &OpEnv) {
-        self.log.push(LogEntry {
+    fn new(env: &OpEnv) -> Self {
+        let write = Box::new(WriteSet {
+            txn: Transaction::new(),
+            log: Vec::new(),
+            contexts: Vec::new(),
+            stats: ObjectStatSum::default(),
+            reply: None,
+            effects: None,
+        });
+        Self { write, coll: env.coll(), next_version: env.next_version, mtime: env.now.wall }
+    }
+
+    /// Logs a change of an object; returns its version.
+    fn log(&mut self, op: LogOp, info: &ObjectInfo) -> EVersion {
+        let version = self.next_version;
+        self.next_version.version += 1;
+        self.write.log.push(LogEntry {
             op,
-            soid: soid.clone(),
+            soid: info.soid.clone(),
             version,
-            prior_version,
-            mtime: env.now.wall,
+            prior_version: info.version,
+            mtime: self.mtime,
             mod_desc: ObjectModDesc::unrollbackable(),
             ..LogEntry::default()
         });
+        version
+    }
+
+    /// Gives an object a new version; returns the attribute to store.
+    fn modify(&mut self, info: &mut ObjectInfo) -> (ByteStr, Bytes) {
+        (info.prior_version, info.version) = (info.version, self.log(LogOp::Modify, info));
+        (OI_NAME.clone(), to_bytes(info, features::ALL))
+    }
+
+    fn remove(&mut self, info: &ObjectInfo) {
+        account_object(info, &mut self.write.stats);
+        self.log(LogOp::Delete, info);
+        self.write.txn.push(TxOp::Remove { coll: self.coll, oid: info.soid.clone().into() });
+        self.write.contexts.push(ObjectContext::absent(info.soid.clone()));
+    }
+
+    /// `None` if the clone is not in the snapset; nothing is changed then.
+    fn remove_clone(&mut self, set: &mut SnapSet, info: &ObjectInfo) -> Option<()> {
+        account_removal(set, info.soid.snap, &mut self.write.stats)?;
+        self.remove(info);
+        Some(())
+    }
+
+    /// Removes further clones of the family of `first` whose snapshots are all removed.
+    fn remove_unused_clones(
+        &mut self,
+        env: &mut OpEnv,
+        set: &mut SnapSet,
+        first: &ObjectInfo,
+        is_removed: impl Fn(&SnapId) -> bool,
+    ) {
+        let unused = set.clone_snaps.iter().filter(|(_, snaps)| !snaps.is_empty() && snaps.iter().all(&is_removed));
+        let unused: Vec<SnapId> = unused.map(|(clone, _)| *clone).take(CLONES_MAX - 1).collect();
+        let mut bytes = first.size;
+        for clone in unused {
+            let found = env.contexts.load(env.store, self.coll, &first.soid.with_snap(clone));
+            // A damaged or lost clone is dealt with in its own turn.
+            let Some(context) = found.ok().filter(|context| context.obs.exists) else { continue };
+            bytes += context.obs.oi.size;
+            if bytes > BYTES_MAX || self.remove_clone(set, &context.obs.oi).is_none() {
+                return;
+            }
+        }
     }
 }
 
 /// Removes a clone from its family's snapset. The next older clone then overlaps with the next newer member where both
 /// overlapped with this one. `None` if the clone is not in the snapset.
-fn account_removal(set: &mut SnapSet, info: &ObjectInfo, stats: &mut ObjectStatSum) -> Option<()> {
-    let clone = info.soid.snap;
+fn account_removal(set: &mut SnapSet, clone: SnapId, stats: &mut ObjectStatSum) -> Option<()> {
     let at = set.clones.iter().position(|c| *c == clone)?;
     let bytes = |set: &SnapSet, clone| set.clone_bytes(clone).unwrap_or(0).cast_signed();
     stats.num_bytes -= bytes(set, clone);
@@ -127,7 +173,6 @@ fn account_removal(set: &mut SnapSet, info: &ObjectInfo, stats: &mut ObjectStatS
     set.clone_size.remove(&clone);
     set.clone_snaps.remove(&clone);
     stats.num_object_clones -= 1;
-    account_object(info, stats);
     Some(())
 }
 

@@ -55,6 +55,7 @@ struct Rig {
     bulk_reads: Vec<ReadRange>,
     /// The transaction of the last write.
     last_txn: os::Transaction,
+    removed_snaps: types::IntervalSet,
     /// Fields of the next message.
     msg: MOSDOp,
 }
@@ -97,6 +98,7 @@ impl Rig {
             stats: ObjectStatSum::default(),
             sent: Vec::new(),
             bulk_reads: Vec::new(),
+            removed_snaps: types::IntervalSet::new(),
             last_txn: os::Transaction::default(),
             msg,
         }
@@ -157,7 +159,7 @@ impl Rig {
             contexts: &mut self.contexts,
             watches: &mut self.watches,
             availability: &AllAvailable,
-            removed_snaps: None,
+            removed_snaps: Some(&self.removed_snaps),
             last_epoch_marked_full: 0,
             failsafe_full: false,
             next_version: EVersion::new(10, self.last_update.version + 1),

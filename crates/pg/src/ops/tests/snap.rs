@@ -213,6 +213,45 @@ fn trimming_a_clone_reduces_the_overlap_of_the_next_older_one() {
 }
 
 #[test]
+fn one_write_removes_the_clones_whose_snapshots_are_all_removed() {
+    let mut r = family();
+    r.removed_snaps = [(2, 2), (5, 1)].into_iter().collect();
+    r.log.clear();
+    r.trim("o", 2, 2);
+    let kinds: Vec<_> = r.log.iter().map(|e| (e.op, e.soid.snap)).collect();
+    assert_eq!(kinds, [(LogOp::Delete, 2), (LogOp::Delete, 5), (LogOp::Modify, SNAP_HEAD)]);
+    assert_eq!(r.snapset("o").clone_overlap[&4].iter().collect::<Vec<_>>(), [(0, 10)]);
+    assert_eq!((r.at(4, |r| r.size("o")), r.sums()), (Ok(100), r.counted()));
+}
+
+#[test]
+fn one_write_removes_only_so_many_clones_and_bytes() {
+    for (size, left) in [(100, 4), (20 << 20, 17)] {
+        let mut r = Rig::new();
+        for snap in 0..=20 {
+            r.snaps(snap, &(1..=snap).rev().collect::<Vec<_>>());
+            assert_eq!(r.run("o", vec![write(size - 1, "x")]), 0);
+        }
+        r.removed_snaps = [(1, 20)].into_iter().collect();
+        r.trim("o", 1, 1);
+        assert_eq!((r.snapset("o").clones.len(), r.sums()), (left, r.counted()));
+    }
+}
+
+#[test]
+fn a_lost_clone_is_not_removed_together_with_others() {
+    let mut r = family();
+    r.removed_snaps = [(2, 4)].into_iter().collect();
+    let (coll, oid) = (Coll::Pg(r.msg.pgid), r.object("o").with_snap(4).into());
+    let mut lose = Transaction::new();
+    lose.push(TxOp::Remove { coll, oid });
+    r.store.apply(&lose).unwrap();
+    r.forget();
+    r.trim("o", 2, 2);
+    assert_eq!(r.snapset("o").clones, [4]);
+}
+
+#[test]
 fn a_whiteout_is_deleted_with_its_last_clone() {
     let mut r = family();
     assert_eq!(r.run("o", vec![plain(op::DELETE)]), 0);
