@@ -68,7 +68,7 @@ pub struct RecoveryQueue {
     reserved_bytes: BTreeMap<SpgId, u64>,
     throttle: RecoveryThrottle,
     /// Pushes that wait for free space, by PG, sender and object.
-    deferred_pushes: BTreeMap<(SpgId, OsdId, HObject), (ConnId, Message)>,
+    deferred_pushes: BTreeMap<(SpgId, OsdId, HObject), Vec<(ConnId, Message)>>,
 }
 
 impl RecoveryQueue {
@@ -176,9 +176,13 @@ impl Osd {
     pub(crate) fn defer_push(&mut self, conn: ConnId, msg: &Message) -> bool {
         let Body::MOSDPGPush(m) = &msg.body else { return false };
         let Some(first) = m.pushes.first() else { return false };
-        // A piece that still waits belongs to a transfer that its sender has given up, and would disturb the new one.
+        // A piece from the primary that still waits belongs to a transfer that it has given up, and would disturb the new
+        // one. But answers to our pulls stay until the interval ends: this one may be the late answer to a repeated pull.
         let key = (m.pgid, m.from.osd, first.soid.clone());
-        self.recovery.deferred_pushes.remove(&key);
+        let is_answer = self.pgs.get(&m.pgid).is_none_or(Pg::is_primary);
+        let mut waiting = self.recovery.deferred_pushes.remove(&key).unwrap_or_default();
+        waiting
+            .retain(|(_, old)| is_answer && matches!(&old.body, Body::MOSDPGPush(old) if old.min_epoch >= m.min_epoch));
         let promised = || {
             // A transfer that starts again must not wait for the space that is promised to itself.
             let has_begun = |pg: &Pg| m.pushes.iter().all(|push| pg.is_partly_recovered(&push.soid));
@@ -189,20 +193,26 @@ impl Osd {
         };
         let defer = !self.space.fits_push(m, promised);
         if defer {
-            self.recovery.deferred_pushes.insert(key, (conn, msg.clone()));
+            waiting.push((conn, msg.clone()));
+        }
+        if !waiting.is_empty() {
+            self.recovery.deferred_pushes.insert(key, waiting);
         }
         defer
     }
 
     /// Forgets the deferred pushes of a session that was lost. Their sender starts again, and they would overtake that.
     pub(crate) fn drop_deferred_pushes(&mut self, conn: ConnId) {
-        self.recovery.deferred_pushes.retain(|_, (from, _)| *from != conn);
+        self.recovery.deferred_pushes.retain(|_, waiting| {
+            waiting.retain(|(from, _)| *from != conn);
+            !waiting.is_empty()
+        });
     }
 
     /// Retries what waits for free space.
     pub(crate) fn retry_waiting_for_space(&mut self, cx: &mut Cx) {
         // Those that still do not fit are deferred again.
-        for (conn, msg) in std::mem::take(&mut self.recovery.deferred_pushes).into_values() {
+        for (conn, msg) in std::mem::take(&mut self.recovery.deferred_pushes).into_values().flatten() {
             self.peer_message(cx, conn, msg);
         }
         let waiting: Vec<SpgId> = self.pgs.iter().filter(|(_, pg)| pg.waits_for_room()).map(|(id, _)| *id).collect();
@@ -328,5 +338,26 @@ impl Osd {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use messages::{MOSDPGPush, PushOp};
+
+    use super::*;
+
+    #[test]
+    fn the_late_answer_to_a_repeated_pull_does_not_replace_the_one_that_waits_for_space() {
+        let (mut osd, _) = crate::testing::osd();
+        osd.space.set_local(0, 1 << 30);
+        let mut waiting_after = |tid, min_epoch| {
+            let answer = MOSDPGPush { min_epoch, pushes: vec![PushOp::default()], ..MOSDPGPush::default() };
+            assert!(osd.defer_push(ConnId(1), &Message::new(answer).with_tid(tid)));
+            osd.recovery.deferred_pushes.values().flatten().map(|(_, msg)| msg.tid).collect::<Vec<_>>()
+        };
+        assert_eq!(waiting_after(2, 5), [2]);
+        assert_eq!(waiting_after(1, 5), [2, 1]);
+        assert_eq!(waiting_after(3, 6), [3]);
     }
 }
