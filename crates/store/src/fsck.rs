@@ -311,8 +311,9 @@ impl Check<'_> {
         };
         // Raw devices have more in them than objects.
         let reserved = self.devices.layout.reserved().into_iter().flatten();
-        reserved.chain([0]).for_each(|block| _ = used.insert(block));
-        if used != *self.used.alloc.bitmap() {
+        let claimed_twice = reserved.filter(|block| *block != 0 && !used.insert(*block)).count();
+        used.insert(0);
+        if claimed_twice > 0 || used != *self.used.alloc.bitmap() {
             self.report(
                 "the map of used blocks differs from the blocks of all objects".to_owned(),
                 Remedy::CountOwners,

@@ -111,6 +111,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn used_blocks(&self) -> Result<Option<Bitmap>, KvError> {
         Ok(None)
     }
+    /// Whether [`Self::set_usage`] would leave enough space for checkpoints.
+    fn has_room_for_usage(&self, _used: &Bitmap) -> bool {
+        true
+    }
     /// Corrects [`Self::usage`], durably.
     fn set_usage(&self, _used: &Bitmap, _space: &Space) -> Result<(), KvError> {
         Ok(())

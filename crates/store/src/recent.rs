@@ -24,9 +24,21 @@ pub struct Recent<K, V> {
     max_bytes: usize,
 }
 
-/// What an entry takes in a cache.
+/// What a key or a value takes in a cache.
 pub trait MemBytes {
     fn mem_bytes(&self) -> usize;
+}
+
+impl MemBytes for Vec<u8> {
+    fn mem_bytes(&self) -> usize {
+        self.capacity()
+    }
+}
+
+impl MemBytes for (u64, u64) {
+    fn mem_bytes(&self) -> usize {
+        size_of::<Self>()
+    }
 }
 
 impl MemBytes for Option<Arc<Onode>> {
@@ -38,13 +50,13 @@ impl MemBytes for Option<Arc<Onode>> {
 
 impl MemBytes for Arc<Chunk> {
     fn mem_bytes(&self) -> usize {
-        /// The key, and both allocations.
-        const ENTRY: usize = 96;
+        /// Both allocations.
+        const ENTRY: usize = 80;
         ENTRY + Chunk::mem_bytes(self)
     }
 }
 
-impl<K: Hash + Eq, V: MemBytes + Clone> Recent<K, V> {
+impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
     pub fn new(max_bytes: usize) -> Self {
         Self { young: HashMap::default(), old: HashMap::default(), young_bytes: 0, max_bytes }
     }
@@ -77,7 +89,7 @@ impl<K: Hash + Eq, V: MemBytes + Clone> Recent<K, V> {
     }
 
     pub fn insert(&mut self, key: K, value: V) {
-        let bytes = value.mem_bytes();
+        let bytes = key.mem_bytes() + value.mem_bytes();
         self.young_bytes += bytes;
         self.old.remove(&key);
         if let Some((_, before)) = self.young.insert(key, (value, bytes)) {
@@ -87,5 +99,17 @@ impl<K: Hash + Eq, V: MemBytes + Clone> Recent<K, V> {
             self.old = std::mem::take(&mut self.young);
             self.young_bytes = 0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_of_absent_objects_count_against_the_limit() {
+        let mut cache = OnodeCache::new(1 << 20);
+        (0..20_000).for_each(|n| cache.insert(format!("{n:02000}").into_bytes(), None));
+        assert!(cache.young.keys().chain(cache.old.keys()).map(Vec::len).sum::<usize>() <= 1 << 20);
     }
 }

@@ -130,7 +130,10 @@ pub fn find_blocks(devices: &Devices, layers: &Layers, size: u64) -> Result<Clai
             tracing::warn!("the used blocks are counted again: {e}");
             let counted = claim_blocks(layers, size)?;
             raw::share_during_replay(devices, &*layers.base, size, [])?;
-            layers.base.set_usage(counted.alloc.bitmap(), &counted.space)?;
+            // Otherwise they are counted at each start, until there is space.
+            if layers.base.has_room_for_usage(counted.alloc.bitmap()) {
+                layers.base.set_usage(counted.alloc.bitmap(), &counted.space)?;
+            }
             return Ok(counted);
         }
     };

@@ -349,6 +349,26 @@ mod tests {
     }
 
     #[test]
+    fn a_block_of_the_metadata_in_the_map_of_used_blocks_is_found_and_repaired() {
+        let disk = SimDisk::raw(100 << 20, 8 << 20, &[]);
+        let open = || {
+            let (devices, superblock) = disk.raw_devices().unwrap();
+            Store::open_devices(devices, Options::default(), "sim", &superblock)
+        };
+        open().unwrap().close().unwrap();
+        let (devices, superblock) = disk.raw_devices().unwrap();
+        let base = kv::open(devices.kv.clone(), 1 << 20).unwrap();
+        raw::share_during_replay(&devices, &*base, superblock.size, []).unwrap();
+        let (mut used, space) = base.usage().unwrap().unwrap();
+        used.insert(devices.layout.reserved().last().unwrap().end - 1);
+        base.set_usage(&used, &space).unwrap();
+
+        let (devices, superblock) = disk.raw_devices().unwrap();
+        assert_eq!(repair_files(&devices, &superblock, "sim", false).unwrap().repaired.len(), 1);
+        open().unwrap();
+    }
+
+    #[test]
     fn a_wrong_map_of_used_blocks_does_not_let_the_replay_overwrite_objects() {
         let (disk, coll) = (SimDisk::raw(100 << 20, 8 << 20, &[]), Coll::Meta);
         let open = || {

@@ -332,7 +332,10 @@ impl<'a> Stage<'a> {
 
     /// Rows with the changes of this transaction.
     fn rows(&mut self, table: Table, from: &[u8], to: &[u8], max: usize) -> Result<Vec<(Vec<u8>, Bytes)>> {
-        self.write_rows()?;
+        // Rows of omaps are written at once.
+        if table != Table::Omap {
+            self.write_rows()?;
+        }
         let mut out = Vec::new();
         self.state.layers.scan(Some(&self.changes.overlay), table, from, to, &mut |k, v| {
             out.push((k.to_vec(), v.clone()));

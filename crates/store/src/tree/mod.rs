@@ -332,6 +332,10 @@ impl KvBase for TreeBase {
         usage::of_version(&self.storage, &durable).map(Some)
     }
 
+    fn has_room_for_usage(&self, used: &Bitmap) -> bool {
+        used.encoded_len() <= self.lock().room_to_merge()
+    }
+
     fn set_usage(&self, used: &Bitmap, space: &Space) -> Result<(), KvError> {
         let mut writer = self.lock();
         let version = Version::clone(&writer.durable);

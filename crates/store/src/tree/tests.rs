@@ -2,11 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use os::{Coll, ObjectRead, Transaction, TxOp};
+use types::{GHObject, HObject, Uuid};
+
 use super::*;
 use crate::bitmap::{PAGE, PAGE_BYTES};
 use crate::onode::{Block, Chunk, chunk_key};
 use crate::scratch;
 use crate::sim::{CrashLoss, SimDisk};
+use crate::superblock::Superblock;
+use crate::volume::FileSystem;
+use crate::{Options, Store};
 
 type Model = BTreeMap<(Table, Vec<u8>), Bytes>;
 
@@ -279,6 +285,26 @@ fn a_damaged_map_of_used_blocks_is_made_again_from_the_rows() {
     (many.taken, many.freed) = (runs.clone(), runs);
     base.apply(&many, Mark::first()).unwrap();
     assert!(base.usage().unwrap().unwrap().0 == used);
+}
+
+#[test]
+fn a_store_with_a_damaged_map_of_used_blocks_opens_without_space_for_a_new_one() {
+    let ((disk, space), coll, oid) = (SimDisk::within(32 << 20), Coll::Meta, GHObject::from(HObject::default()));
+    let superblock =
+        Superblock { uuid: Uuid::from_random([9; 16]), size: 16 << 20, wal_ring: 1 << 20, meta: [].into() };
+    let open = || Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap();
+    let write = TxOp::Write { coll, oid: oid.clone(), off: 0, data: "data".into(), fadvise: 0 };
+    let store = open();
+    store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }, write] }).unwrap();
+    store.close().unwrap();
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    let (used, pools) = base.usage().unwrap().unwrap();
+    base.set_usage(&used, &pools).unwrap();
+    let image = base.lock().durable.usage.blobs().next().unwrap();
+    disk.kv.flip_bits(u64::from(image.cell) * CELL, 1);
+    space.set_reserve(0).unwrap();
+    space.set_used_by_others(u64::MAX);
+    assert_eq!(open().read(coll, &oid, 0, 4).unwrap().unwrap(), "data");
 }
 
 /// Every second word of so many pages.

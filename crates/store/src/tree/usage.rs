@@ -76,6 +76,10 @@ impl Writer {
         while let Some(first) = version.usage.part_to_rewrite() {
             let (part, mut used) = (&version.usage.parts[&first], Bitmap::default());
             if let Err(e) = part.load_into(self.storage.device(), &mut used) {
+                // Counting reads all rows, and would be repeated by each checkpoint.
+                if version.usage.blobs().map(|blob| blob.len as usize).sum::<usize>() > self.room_to_merge() {
+                    break;
+                }
                 let used = count(&self.storage, &Arc::new(version.clone()), &e)?;
                 if used.encoded_len() <= self.room_to_merge() {
                     self.replace_usage(&mut version.usage, &used)?;
