@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use foldhash::HashMap;
 use messages::{BackoffOp, Body, MOSDOp, MOSDOpReply, Message};
 use node::{ConnId, Level, Now, Peer};
@@ -28,7 +27,7 @@ use crate::log::{PgLog, Recorded};
 use crate::missing;
 use crate::object::Lock;
 use crate::op_queue::OpQueue;
-use crate::ops::{self, Access, Blocked, Copied, Executed, OpEnv, ReadRange, WriteSet};
+use crate::ops::{self, Access, Blocked, Copied, Executed, OpEnv, Prefetched, WriteSet};
 use crate::perf_groups::Answered;
 use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};
@@ -54,7 +53,7 @@ pub(crate) struct ClientOp {
     pub msg: Box<MOSDOp>,
     pub reqid: OsdReqId,
     pub access: Access,
-    pub prefetched: Vec<(ReadRange, Bytes)>,
+    pub prefetched: Prefetched,
     pub copied: Option<Box<Copied>>,
     /// What it holds on [`Self::head`].
     pub lock: Lock,
@@ -88,7 +87,7 @@ impl ClientOp {
             msg: Box::new(msg),
             reqid: OsdReqId::default(),
             access: Access::default(),
-            prefetched: Vec::new(),
+            prefetched: Prefetched::new(),
             copied: None,
             lock: Lock::None,
             share: Share::default(),
@@ -322,7 +321,7 @@ impl Pg {
                 match Access::of(&msg) {
                     Ok(access) => {
                         let session = session.clone();
-                        let (prefetched, copied, lock) = (Vec::new(), None, Lock::None);
+                        let (prefetched, copied, lock) = (Prefetched::new(), None, Lock::None);
                         let share = env.tracker.client_load().take(msg.memory_needed());
                         let trace = env.tracker.begin(since, env.now);
                         let op = ClientOp {

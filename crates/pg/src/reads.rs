@@ -11,7 +11,7 @@ use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::object::Lock;
-use crate::ops::{Copied, ReadRange};
+use crate::ops::{Copied, Prefetched, ReadRange};
 use crate::pg::{Pg, Role};
 
 /// Bulk reads for client ops under way.
@@ -49,7 +49,7 @@ impl Reads {
         let pending = self.ops.get_mut(&id)?;
         let range = pending.left.remove(&token)?;
         match result {
-            Ok(data) => pending.op.prefetched.push((range, data.unwrap_or_default())),
+            Ok(data) => _ = pending.op.prefetched.insert(range, data.unwrap_or_default()),
             Err(e) => pending.failed = Some((range.soid, e.to_string())),
         }
         if pending.left.is_empty() { self.ops.remove(&id) } else { None }
@@ -108,7 +108,7 @@ impl Pg {
         match (&mut self.role, pending.failed) {
             // It was read without a lock, for a copy, and may have changed meanwhile.
             (Role::Primary(_), None) if pending.op.lock == Lock::None && !pg.was_unchanged(&head, pending.since) => {
-                pg.waiting.ready.push(ClientOp { prefetched: Vec::new(), ..pending.op });
+                pg.waiting.ready.push(ClientOp { prefetched: Prefetched::new(), ..pending.op });
             }
             (Role::Primary(p), None) => p.serve_op(pg, env, pending.op),
             (Role::Primary(p), Some((soid, why))) => p.damaged(pg, env, pending.op, &soid, why),

@@ -35,6 +35,8 @@ const HARD_RESERVE: u64 = 24 << 20;
 const HARD_RESERVE_DIVISOR: u64 = 32;
 /// The least that a write takes: a block, its row in the metadata and its log entry.
 const WRITE_MIN: u64 = 16 << 10;
+/// The least that each further change of an omap takes in the same write.
+const OMAP_SET_MIN: u64 = 128;
 /// A clone shares the blocks of its source; the list of them takes this fraction of the data.
 const CLONE_SHARE: u64 = 256;
 /// Removing a range of omap keys takes space before it frees any. Up to this much, the reserve has it.
@@ -199,9 +201,14 @@ impl PeerSpace {
 
 /// An upper estimate of the disk space that a transaction needs: 0 if it frees space or writes no data.
 pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
+    // Keys share their blocks, in however many operations they come.
+    let mut omap_min = WRITE_MIN;
     let each = |op: &TxOp| match op {
         TxOp::Write { data, .. } => WRITE_MIN + data.len() as u64,
-        TxOp::OmapSet { keys, .. } => WRITE_MIN + keys.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>(),
+        TxOp::OmapSet { keys, .. } => {
+            let bytes: usize = keys.iter().map(|(key, value)| key.len() + value.len()).sum();
+            std::mem::replace(&mut omap_min, OMAP_SET_MIN) + bytes as u64
+        }
         TxOp::SetAttrs { attrs, .. } => attrs.values().map(|v| v.len() as u64).sum(),
         TxOp::OmapSetHeader { header, .. } => header.len() as u64,
         TxOp::Clone { oid, .. } => {
@@ -408,6 +415,13 @@ mod tests {
         space.set_local(HARD_RESERVE + (1 << 20), 1 << 40);
         let push = messages::PushOp { omap_entries: keys, ..Default::default() };
         assert!(!space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }, || 0));
+    }
+
+    #[test]
+    fn many_small_changes_of_an_omap_need_little_space() {
+        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
+        let set = TxOp::OmapSet { coll, oid, keys: [("key".into(), "value".into())].into() };
+        assert!(space_needed(&os::MemStore::new(), coll, &Transaction { ops: vec![set; 10_000] }) < 2 << 20);
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Ops that read an object's data.
 //!
 //! Small ranges are read at once if they are in memory. Others are collected and read asynchronously, so that a slow disk
-//! does not delay other ops; then the vector is executed again with the data.
+//! does not delay other ops; then the vector is executed again with the data. An op whose data is missing counts as successful
+//! meanwhile, so that the ranges of later ops are read in the same round.
 
 use bytes::Bytes;
 use denc::Encoder;
@@ -25,8 +26,10 @@ impl Exec<'_, '_> {
         }
         self.check_stored()?;
         self.data_bytes += len;
-        let is_this = |(r, _): &&(ReadRange, Bytes)| r.off == off && r.len == len && r.soid == self.goid.hobj;
-        if let Some((_, data)) = self.env.prefetched.iter().find(is_this) {
+        let range = || ReadRange { soid: self.goid.hobj.clone(), off, len };
+        if !self.env.prefetched.is_empty()
+            && let Some(data) = self.env.prefetched.get(&range())
+        {
             return self.check_length(off, len, data.len() as u64).map(|()| Some(data.clone()));
         }
         if len <= SYNC_READ_MAX
@@ -35,7 +38,7 @@ impl Exec<'_, '_> {
             let data = read.map_err(|e| self.damaged(e))?.unwrap_or_default();
             return self.check_length(off, len, data.len() as u64).map(|()| Some(data));
         }
-        self.wanted.push(ReadRange { soid: self.goid.hobj.clone(), off, len });
+        self.wanted.push(range());
         Ok(None)
     }
 
@@ -56,10 +59,12 @@ impl Exec<'_, '_> {
 
     /// Like [`Self::bytes`], for an op that cannot continue without the data.
     pub fn bytes_now(&mut self, off: u64, len: u64) -> Step<Bytes> {
-        match self.bytes(off, len)? {
-            Some(data) => Ok(data),
-            None => Err(Stop::Blocked(Blocked::Read(std::mem::take(&mut self.wanted)))),
-        }
+        self.bytes(off, len)?.ok_or_else(|| self.wait_for_reads())
+    }
+
+    /// Stops the vector until the ranges that it wants have been read.
+    pub fn wait_for_reads(&mut self) -> Stop {
+        Stop::Blocked(Blocked::Read(std::mem::take(&mut self.wanted)))
     }
 
     /// `READ`: the data, and the arguments for the reply. Length 0 reads to the end (Ceph: `do_read`). Unlike Ceph, this
@@ -162,9 +167,10 @@ impl Exec<'_, '_> {
         let len = length.min(size.saturating_sub(offset));
         out.op.args = OpArgs::Extent { offset, length: len, truncate_size, truncate_seq };
         let data = match len == 0 || !self.before.exists || self.before.oi.is_whiteout() {
-            true => Bytes::new(),
-            false => self.read_now(offset, len)?,
+            true => Some(Bytes::new()),
+            false => self.counted_bytes(offset, len)?,
         };
+        let Some(data) = data else { return Ok(()) };
         let stored = data.iter().chain(std::iter::repeat(&0));
         match input.iter().zip(stored).position(|(a, b)| a != b) {
             None => Ok(()),
@@ -172,14 +178,19 @@ impl Exec<'_, '_> {
         }
     }
 
-    /// Reads for an op or class that cannot continue without the data, and updates the statistics.
-    pub fn read_now(&mut self, offset: u64, length: u64) -> Step<Bytes> {
+    /// Reads at most to the end of the object, as for length 0, and updates the statistics.
+    fn counted_bytes(&mut self, offset: u64, length: u64) -> Step<Option<Bytes>> {
         let size = self.obs.oi.size;
         let wanted = if length == 0 { size } else { length };
-        let data = self.bytes_now(offset, wanted.min(size.saturating_sub(offset)))?;
+        let data = self.bytes(offset, wanted.min(size.saturating_sub(offset)))?;
         self.stats.num_rd += 1;
-        self.stats.num_rd_kb += kib(data.len() as u64);
+        self.stats.num_rd_kb += kib(data.as_ref().map_or(0, Bytes::len) as u64);
         Ok(data)
+    }
+
+    /// Like [`Self::counted_bytes`], for an op or class that cannot continue without the data.
+    pub fn read_now(&mut self, offset: u64, length: u64) -> Step<Bytes> {
+        self.counted_bytes(offset, length)?.ok_or_else(|| self.wait_for_reads())
     }
 
     /// `CHECKSUM`: the checksums of all chunks, each starting with the value in the input.
@@ -213,7 +224,8 @@ impl Exec<'_, '_> {
         };
         let init = input.get(..init_size).ok_or(EINVAL)?;
         let init = init.iter().rev().fold(0_u64, |n, b| n << 8 | u64::from(*b));
-        let data = if len == 0 { Bytes::new() } else { self.read_now(offset, len)? };
+        let data = if len == 0 { Some(Bytes::new()) } else { self.counted_bytes(offset, len)? };
+        let Some(data) = data else { return Ok(()) };
         if data.len() as u64 != len {
             return Err(EINVAL.into());
         }

@@ -17,6 +17,7 @@ use types::{
 };
 
 use super::access::{Access, Call};
+use super::compact::compact;
 use super::limits::written_bytes;
 use super::{Blocked, OpEnv, ReadRange};
 use crate::object::ObjectState;
@@ -187,10 +188,13 @@ impl<'a, 'e> Exec<'a, 'e> {
             }
         }
         if !self.wanted.is_empty() {
-            return Err(Stop::Blocked(Blocked::Read(std::mem::take(&mut self.wanted))));
+            return Err(self.wait_for_reads());
         }
         if self.modify {
             self.check_request_bytes()?;
+            if self.txn.ops.len() > 1 {
+                compact(&mut self.txn.ops, self.env.coll(), &self.goid);
+            }
             self.check_attrs_bytes()?;
             self.check_cloned_omap()?;
         }

@@ -4,7 +4,7 @@
 
 use cls::Errno;
 use denc::{Encoder, to_bytes};
-use messages::{MOSDOp, MOSDOpReply};
+use messages::{MOSDOp, MOSDOpReply, OpResult};
 use os::{Transaction, TxOp};
 use types::errno::{EAGAIN, EDQUOT, EINVAL, ENOENT, ENOSPC, EOVERFLOW};
 use types::pool::flag;
@@ -15,6 +15,7 @@ use types::{
 use super::access::calls;
 use super::clone::TxnHead;
 use super::exec::{Exec, OI_NAME, SS_NAME, Stop};
+use super::limits::{RETURN_BYTES, RETURNS_BYTES_MAX};
 use super::precheck::refuse;
 use super::{Executed, OpEnv, Volume, WriteSet};
 use crate::injected_bugs::{self, Bug};
@@ -90,18 +91,36 @@ impl Exec<'_, '_> {
                 outcome = Err(EOVERFLOW);
             }
         }
+        if self.returns_that_fit(reply) < returns_that_matter(reply) {
+            reply.ops.iter_mut().for_each(|op| op.outdata.clear());
+            return Err(EOVERFLOW);
+        }
         outcome
     }
 
-    /// The results of the ops, to be stored in the log for resends. Data above the limit is left out; only a vector that
-    /// changes nothing has any.
+    /// The data of an op's result that the log may keep.
+    fn kept<'r>(&self, result: &'r OpResult) -> &'r [u8] {
+        if result.outdata.len() <= self.env.cfg.max_write_op_reply_len { &result.outdata } else { &[] }
+    }
+
+    /// Of how many ops the log may keep the results.
+    fn returns_that_fit(&self, reply: &MOSDOpReply) -> usize {
+        let (max, mut bytes) = (RETURNS_BYTES_MAX.max(self.env.cfg.max_write_op_reply_len.saturating_mul(4)), 0);
+        let fits = |result: &&OpResult| {
+            bytes += RETURN_BYTES + self.kept(result).len();
+            bytes <= max
+        };
+        reply.ops.iter().take_while(fits).count()
+    }
+
+    /// The results of the ops, to be stored in the log for resends. What is above the limits is left out; only a vector
+    /// that changes nothing has any of that.
     fn op_returns(&self, reply: &MOSDOpReply) -> Vec<OpReturn> {
         if !self.access.returnvec {
             return Vec::new();
         }
-        let kept =
-            |data: &[u8]| if data.len() <= self.env.cfg.max_write_op_reply_len { data.to_vec() } else { Vec::new() };
-        reply.ops.iter().map(|o| OpReturn { rval: o.rval, data: kept(&o.outdata) }).collect()
+        let results = &reply.ops[..self.returns_that_fit(reply)];
+        results.iter().map(|o| OpReturn { rval: o.rval, data: self.kept(o).to_vec() }).collect()
     }
 
     /// A read, or a write without effect.
@@ -231,6 +250,11 @@ impl Exec<'_, '_> {
         }
         txn.push(TxOp::SetAttrs { coll: self.env.coll(), oid: self.goid.clone(), attrs });
     }
+}
+
+/// The number of ops up to the last one whose result is not 0 without data, which a resend gets for the rest.
+fn returns_that_matter(reply: &MOSDOpReply) -> usize {
+    reply.ops.iter().rposition(|op| op.rval != 0 || !op.outdata.is_empty()).map_or(0, |last| last + 1)
 }
 
 /// An image is removed by way of its pool's trash. Ceph refuses to create that object, so it cannot remove the first image

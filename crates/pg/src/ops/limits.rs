@@ -18,6 +18,11 @@ pub const REQUEST_BYTES_MAX: u64 = 480 << 20;
 pub const ATTRS_BYTES_MAX: u64 = 100 << 20;
 /// An omap key. Recovery repeats it in the front of a message, to say how far it is.
 pub const OMAP_KEY_MAX: usize = 1 << 20;
+/// The results that the log keeps of a write, unless `osd_max_write_op_reply_len` is more than a quarter of this. Peering
+/// sends thousands of them in the front of one message.
+pub(super) const RETURNS_BYTES_MAX: usize = 4 << 10;
+/// What each result takes there besides its data.
+pub(super) const RETURN_BYTES: usize = 8;
 /// What an operation of a transaction takes besides its data, in memory and in messages, roughly.
 const OP_BYTES: u64 = 512;
 /// An omap that is copied for a snapshot may be this many times as large as a request. A record has less than 4 GiB.

@@ -11,6 +11,8 @@
 //! - A write that fails or changes nothing still gets a log entry, of kind ERROR, so that a resend gets the same reply.
 //! - `execute` may be called again for the same message, for example after [`Blocked::Read`].
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use messages::MOSDOpReply;
 use node::{ConnId, Now, Peer};
@@ -25,6 +27,7 @@ mod access;
 mod attr;
 mod call;
 mod clone;
+mod compact;
 mod copy;
 mod data;
 mod exec;
@@ -77,7 +80,7 @@ pub struct OpEnv<'a> {
     /// Identifies the request, even if it is sent again ([`messages::MOSDOp::reqid`]).
     pub reqid: OsdReqId,
     /// The data that an earlier call asked for with [`Blocked::Read`].
-    pub prefetched: &'a [(ReadRange, Bytes)],
+    pub prefetched: &'a Prefetched,
     /// The object that an earlier call asked for with [`Blocked::Remote`].
     pub copied: Option<&'a Copied>,
     /// The findings of the last scrub in this interval.
@@ -133,12 +136,15 @@ impl Availability for AllAvailable {
 }
 
 /// A read that is too large to be done within [`execute`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadRange {
     pub soid: HObject,
     pub off: u64,
     pub len: u64,
 }
+
+/// The data of such reads.
+pub type Prefetched = BTreeMap<ReadRange, Bytes>;
 
 /// How much an op vector has read, for the statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

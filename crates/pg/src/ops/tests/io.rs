@@ -144,7 +144,7 @@ fn a_sparse_read_does_not_take_lost_data_for_a_hole() {
     let cut = TxOp::Truncate { coll: Coll::Pg(r.msg.pgid), oid: soid.clone().into(), size: 2 };
     r.store.apply(&Transaction { ops: vec![cut] }).expect("it exists");
     let msg = MOSDOp { hobj: soid, ops: vec![OsdOp::extent(op::SPARSE_READ, 0, 6, "")], ..r.msg.clone() };
-    assert!(matches!(r.execute(&msg, &[], None), Executed::Blocked(Blocked::Damaged { .. })));
+    assert!(matches!(r.execute(&msg, &Prefetched::new(), None), Executed::Blocked(Blocked::Damaged { .. })));
 }
 
 #[test]

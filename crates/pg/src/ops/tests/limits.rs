@@ -1,6 +1,6 @@
 //! Requests that would take too much memory, or leave what cannot be replicated.
 
-use types::errno::{EEXIST, EFBIG, EINVAL, EMSGSIZE};
+use types::errno::{EEXIST, EFBIG, EINVAL, EMSGSIZE, EOVERFLOW, MAX_ERRNO};
 use types::{op_flag, osd_flag};
 
 use super::*;
@@ -123,4 +123,49 @@ fn an_omap_that_is_too_large_to_be_copied_takes_no_write_that_needs_a_clone() {
     assert_eq!(set(&mut r, 200), -EFBIG);
     r.msg.snaps = vec![3];
     assert_eq!(set(&mut r, 200), 0, "the snapshot has been removed");
+}
+
+#[test]
+fn the_log_keeps_only_so_many_results_of_a_request() {
+    let mut r = Rig::new();
+    r.msg.flags = osd_flag::RETURNVEC;
+    let mut run = |last: OsdOp| {
+        let result = r.run("o", [vec![write(0, "x"); 20_000], vec![last]].concat());
+        assert!(denc::to_bytes(r.log.last().expect("a write"), types::features::ALL).len() < 5000);
+        (result, r.log.len())
+    };
+    assert_eq!(run(write(0, "y")), (0, 1));
+    assert_eq!(run(plain(op::STAT)), (-EOVERFLOW, 1), "a resend would not get the last result");
+    assert_eq!(run(with_flags(plain(op::CREATE), op_flag::EXCL)), (-EEXIST, 2));
+}
+
+#[test]
+fn repeated_rollbacks_attributes_and_removed_ranges_reach_the_store_once() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[("key", "value")]))]), 0);
+    (r.msg.snap_seq, r.msg.snaps) = (3, vec![3]);
+    assert_eq!(r.run("o", vec![write(0, "x")]), 0);
+    let repeated: [fn(u32) -> OsdOp; 3] = [
+        |_| OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 3 }, ""),
+        |n| xattr(op::SETXATTR, &n.to_string(), b"value"),
+        |n| encoded(op::OMAPRMKEYRANGE, &(ByteStr::default(), ByteStr::from(format!("{n:04}")))),
+    ];
+    for op in repeated {
+        assert_eq!(r.run("o", (0..1000).map(op).collect()), 0);
+        assert!(r.last_txn.ops.len() <= 3, "{:?}", &r.last_txn.ops[..4]);
+    }
+}
+
+#[test]
+fn the_data_of_all_checksums_and_comparisons_is_read_in_one_round() {
+    let (mut r, len) = (Rig::new(), 128 << 10);
+    assert_eq!(r.run("o", vec![fill(1 << 20)]), 0);
+    let kind = types::osd_op::checksum_type::CRC32C;
+    let checksum =
+        |offset| OsdOp::new(op::CHECKSUM, OpArgs::Checksum { offset, length: len, chunk_size: 0, kind }, "init");
+    let compare = |offset| OsdOp::extent(op::CMPEXT, offset, len, "same".repeat(len as usize / 4));
+    assert_eq!(r.run("o", vec![checksum(0), compare(4), checksum(8), compare(12)]), 0);
+    assert_eq!(r.bulk_reads.len(), 4);
+    assert_eq!(r.run("o", vec![compare(4), compare(1), write(0, "x")]), -MAX_ERRNO);
+    assert_eq!(r.data("o").slice(..4), "same");
 }

@@ -13,7 +13,9 @@ impl Rig {
         let op = OsdOp::new(op::PGNLS, OpArgs::Pgls { count, start_epoch: 0 }, denc::to_bytes(cursor, 0));
         let msg =
             MOSDOp { ops: vec![op], hobj: HObject { oid: "".into(), ..self.msg.hobj.clone() }, ..self.msg.clone() };
-        let Executed::Reply { reply, .. } = self.execute(&msg, &[], None) else { panic!("listing only reads") };
+        let Executed::Reply { reply, .. } = self.execute(&msg, &Prefetched::new(), None) else {
+            panic!("listing only reads")
+        };
         if reply.result < 0 {
             return (reply.result, HObject::min(), Vec::new());
         }
@@ -98,7 +100,8 @@ fn missing_objects_are_listed() {
     let op = OsdOp::new(op::PGLS, OpArgs::Pgls { count: 100, start_epoch: 0 }, denc::to_bytes(&HObject::min(), 0));
     let msg = MOSDOp { ops: vec![op], ..r.msg.clone() };
     let peer = r.peer();
-    let mut env = OpEnv { availability: &missing, ..r.env(&peer, &[]) };
+    let prefetched = Prefetched::new();
+    let mut env = OpEnv { availability: &missing, ..r.env(&peer, &prefetched) };
     let Executed::Reply { reply, .. } = crate::ops::execute(&mut env, &msg) else { panic!("listing only reads") };
     let mut d = denc::Decoder::new(reply.ops[0].outdata.clone());
     let (version, next): (u8, HObject) = d.get().expect("a head");

@@ -27,7 +27,9 @@ use types::{
     PgPool, SNAP_HEAD, SpgId, UTime, op,
 };
 
-use super::{Access, AllAvailable, Blocked, Copied, Executed, Fetch, OpEnv, ReadRange, RemoteCopy, WriteSet};
+use super::{
+    Access, AllAvailable, Blocked, Copied, Executed, Fetch, OpEnv, Prefetched, ReadRange, RemoteCopy, WriteSet,
+};
 use crate::env::PgConfig;
 use crate::object::ObjectContexts;
 use crate::watch::{Expired, Watches};
@@ -128,7 +130,7 @@ impl Rig {
     }
 
     /// Executes a message without applying the outcome.
-    fn execute(&mut self, msg: &MOSDOp, prefetched: &[(ReadRange, Bytes)], copied: Option<&Copied>) -> Executed {
+    fn execute(&mut self, msg: &MOSDOp, prefetched: &Prefetched, copied: Option<&Copied>) -> Executed {
         let peer = self.peer();
         let mut env = OpEnv { copied, ..self.env(&peer, prefetched) };
         super::execute(&mut env, msg)
@@ -148,7 +150,7 @@ impl Rig {
         panic!("the copy does not finish");
     }
 
-    fn env<'a>(&'a mut self, peer: &'a Peer, prefetched: &'a [(ReadRange, Bytes)]) -> OpEnv<'a> {
+    fn env<'a>(&'a mut self, peer: &'a Peer, prefetched: &'a Prefetched) -> OpEnv<'a> {
         OpEnv {
             now: self.now,
             pgid: self.msg.pgid,
@@ -187,7 +189,7 @@ impl Rig {
 
     /// Runs a message and applies the outcome.
     fn deliver(&mut self, msg: &MOSDOp) -> Option<MOSDOpReply> {
-        let (mut prefetched, mut copied) = (Vec::new(), None);
+        let (mut prefetched, mut copied) = (Prefetched::new(), None);
         loop {
             match self.execute(msg, &prefetched, copied.as_ref()) {
                 Executed::Reply { reply, effects, .. } => {
@@ -200,7 +202,7 @@ impl Rig {
                     assert!(prefetched.is_empty(), "one round of reads is enough");
                     for r in ranges {
                         let data = self.store.read(Coll::Pg(msg.pgid), &r.soid.clone().into(), r.off, r.len);
-                        prefetched.push((r.clone(), data.expect("a read").unwrap_or_default()));
+                        prefetched.insert(r.clone(), data.expect("a read").unwrap_or_default());
                         self.bulk_reads.push(r);
                     }
                 }

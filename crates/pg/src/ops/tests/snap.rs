@@ -122,7 +122,8 @@ impl Rig {
     pub(super) fn trim(&mut self, oid: &str, clone: u64, snap: u64) {
         let peer = self.peer();
         let clone = self.object(oid).with_snap(clone);
-        let write = super::super::trim_clone(&mut self.env(&peer, &[]), &clone, snap).expect("it can be trimmed");
+        let write = super::super::trim_clone(&mut self.env(&peer, &Prefetched::new()), &clone, snap)
+            .expect("it can be trimmed");
         self.submit(*write);
     }
 

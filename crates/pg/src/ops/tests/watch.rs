@@ -51,7 +51,8 @@ impl Rig {
             self.now.wall.sec += 1;
             for update in self.watches.silence_updates(self.now, true) {
                 let peer = self.peer();
-                let set = crate::ops::record_silence(&mut self.env(&peer, &[]), &[update]).expect("something new");
+                let set = crate::ops::record_silence(&mut self.env(&peer, &Prefetched::new()), &[update])
+                    .expect("something new");
                 self.submit(*set);
             }
         }
@@ -162,13 +163,14 @@ fn a_watch_without_pings_expires() {
     let expired = r.expired();
     assert_eq!(expired.len(), 1);
     let peer = r.peer();
-    let set = crate::ops::remove_watches(&mut r.env(&peer, &[]), &expired).expect("there is such a watch");
+    let set =
+        crate::ops::remove_watches(&mut r.env(&peer, &Prefetched::new()), &expired).expect("there is such a watch");
     assert!(r.submit(*set).is_none());
     assert_eq!(r.take_sent()[0].1.opcode, watch_event::DISCONNECT);
     assert_eq!(r.run("o", vec![watch(10, watch_op::PING)]), -ENOTCONN);
     assert_eq!(r.run("o", vec![watch(10, watch_op::RECONNECT)]), -ENOTCONN);
     let peer = r.peer();
-    assert!(crate::ops::remove_watches(&mut r.env(&peer, &[]), &expired).is_none());
+    assert!(crate::ops::remove_watches(&mut r.env(&peer, &Prefetched::new()), &expired).is_none());
 }
 
 #[test]
@@ -178,7 +180,8 @@ fn watches_that_expire_together_are_removed_by_one_write() {
     assert_eq!(r.run("o", (0..50).map(|cookie| watch(cookie, watch_op::WATCH)).collect()), 0);
     r.now.mono += Duration::from_secs(31);
     let (expired, peer) = (r.expired(), r.peer());
-    let set = crate::ops::remove_watches(&mut r.env(&peer, &[]), &expired).expect("there are such watches");
+    let set =
+        crate::ops::remove_watches(&mut r.env(&peer, &Prefetched::new()), &expired).expect("there are such watches");
     assert!(set.contexts[0].obs.oi.watchers.is_empty());
     assert!(r.submit(*set).is_none());
     assert_eq!(r.take_sent().len(), 50);
