@@ -91,7 +91,7 @@ impl Overlay {
     }
 
     /// The rows in `from..to`, sorted.
-    fn range<'a>(&'a self, table: Table, from: &[u8], to: &'a [u8]) -> impl Iterator<Item = Row<'a>> + use<'a> {
+    pub fn range<'a>(&'a self, table: Table, from: &[u8], to: &'a [u8]) -> impl Iterator<Item = Row<'a>> + use<'a> {
         let rows = self.rows[table as usize].sorted_from(from).take_while(move |(key, _)| *key < to);
         rows.filter(move |(key, _)| !self.is_dropped(table, key))
     }
@@ -211,7 +211,11 @@ impl Layers {
         let mut seen = KnownRange::new(table, from, to);
         self.scan_rows(None, table, from, to, &mut |key, value| {
             let flow = each(key, value);
-            seen = seen.take().and_then(|seen| if flow.is_break() { Some(seen.until(key)) } else { seen.with(key) });
+            match &mut seen {
+                Some(seen) if flow.is_break() => seen.end_before(key),
+                Some(seen) => seen.push(key),
+                None => (),
+            }
             flow
         })?;
         seen.into_iter().for_each(|seen| self.scanned().add(seen));

@@ -41,7 +41,7 @@ impl Reader {
     }
 
     /// For callers that go on to read its rows, which must be of the same state.
-    fn onode_in(&self, state: &State, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
+    pub(crate) fn onode_in(&self, state: &State, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
         let Some(key) = state.key_in(coll, oid) else { return Ok(None) };
         self.shared.onode(state, &key).map_err(|e| self.shared.io_error(coll, oid, 0, e))
     }

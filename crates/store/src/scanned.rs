@@ -24,24 +24,38 @@ pub struct KnownRange {
     pub keys: BTreeSet<Vec<u8>>,
     /// Since the last [`Scanned::expire`].
     used: bool,
+    /// A row in it has been removed.
+    has_removals: bool,
 }
 
 impl KnownRange {
     /// `None` if nobody is likely to look for it again.
     pub fn new(table: Table, from: &[u8], to: &[u8]) -> Option<Self> {
         let removed_in_order = matches!(table, Table::Object | Table::Omap);
-        removed_in_order.then(|| Self { table, from: from.into(), to: to.into(), keys: BTreeSet::new(), used: true })
+        let keys = BTreeSet::new();
+        removed_in_order.then(|| Self {
+            table,
+            from: from.into(),
+            to: to.into(),
+            keys,
+            used: true,
+            has_removals: false,
+        })
     }
 
-    /// With a key that was found; `None` if there are too many.
-    pub fn with(mut self, key: &[u8]) -> Option<Self> {
-        self.keys.insert(key.into());
-        (self.keys.len() <= KEYS_MAX).then_some(self)
+    /// Adds the next key that was found. The range ends before the first one that is too many.
+    pub fn push(&mut self, key: &[u8]) {
+        match self.keys.len() < KEYS_MAX {
+            true => _ = self.keys.insert(key.into()),
+            false => self.end_before(key),
+        }
     }
 
-    /// If the scan ended early.
-    pub fn until(self, key: &[u8]) -> Self {
-        Self { to: key.into(), ..self }
+    /// For a key that is greater than all in [`Self::keys`].
+    pub fn end_before(&mut self, key: &[u8]) {
+        if *key < *self.to {
+            self.to = key.into();
+        }
     }
 
     fn contains(&self, table: Table, key: &[u8]) -> bool {
@@ -80,14 +94,18 @@ impl Scanned {
     pub fn add(&mut self, mut new: KnownRange) {
         let old: Vec<_> = self.0.extract_if(.., |old| old.touches(&new)).collect();
         for mut old in old {
-            if old.keys.len() + new.keys.len() <= KEYS_MAX {
-                new.keys.append(&mut old.keys);
-                new.from = old.from.min(new.from);
-                new.to = old.to.max(new.to);
-            }
+            new.keys.append(&mut old.keys);
+            new.from = old.from.min(new.from);
+            new.to = old.to.max(new.to);
+            new.has_removals |= old.has_removals;
+        }
+        // The beginning stays: that is where a queue has its removed rows.
+        if let Some(end) = new.keys.iter().nth(KEYS_MAX).cloned() {
+            new.keys.split_off(&end);
+            new.to = end;
         }
         if self.0.len() == RANGES {
-            self.0.remove(0);
+            self.0.remove(self.0.iter().position(|range| !range.has_removals).unwrap_or(0));
         }
         self.0.push(new);
     }
@@ -97,7 +115,7 @@ impl Scanned {
         for range in self.0.iter_mut().filter(|range| range.contains(table, key)) {
             match is_set {
                 true => _ = range.keys.insert(key.into()),
-                false => _ = range.keys.remove(key),
+                false => range.has_removals |= range.keys.remove(key),
             }
         }
     }
@@ -117,8 +135,22 @@ mod tests {
     use super::*;
 
     fn range(from: &str, to: &str, keys: &[&str]) -> KnownRange {
-        let range = KnownRange::new(Table::Omap, from.as_bytes(), to.as_bytes()).unwrap();
-        keys.iter().fold(range, |range, key| range.with(key.as_bytes()).unwrap())
+        let mut range = KnownRange::new(Table::Omap, from.as_bytes(), to.as_bytes()).unwrap();
+        keys.iter().for_each(|key| range.push(key.as_bytes()));
+        range
+    }
+
+    #[test]
+    fn the_removed_beginning_of_a_queue_stays_known_beside_long_scans_and_other_ones() {
+        let names: Vec<String> = (0..=3000).map(|n| format!("q{n:04}")).collect();
+        let keys: Vec<&str> = names.iter().map(String::as_str).collect();
+        let mut scanned = Scanned::default();
+        for (from, to) in [(0, 300), (300, 3000)] {
+            scanned.add(range(keys[from], keys[to], &keys[from..to]));
+        }
+        keys[..2000].iter().for_each(|key| scanned.change(Table::Omap, key.as_bytes(), false));
+        (0..2 * RANGES).for_each(|n| scanned.add(range(&format!("{n:02}a"), &format!("{n:02}b"), &[])));
+        assert_eq!(scanned.skip(Table::Omap, b"q0000").unwrap(), keys[KEYS_MAX].as_bytes());
     }
 
     #[test]

@@ -21,6 +21,7 @@ use os::{ApplyError, Coll, OBJECT_SIZE_MAX, Transaction, TxOp};
 use types::{GHObject, PoolId, op_flag};
 
 pub use self::changes::Changes;
+use self::data::PieceIndex;
 use self::slots::SlotId;
 use crate::chunk_map::{PerChunk, owners_key};
 use crate::extent::Extent;
@@ -109,6 +110,7 @@ pub struct Stage<'a> {
     logged: Vec<Piece>,
     logged_bytes: usize,
     direct: Vec<Piece>,
+    pieces: PieceIndex,
     /// Changes of the current object that are not yet added to the space of its pool.
     counts: Counts,
     /// Compressed extents of the current object of which some blocks were replaced, and their chunks.
@@ -143,6 +145,7 @@ impl<'a> Stage<'a> {
             logged: Vec::new(),
             logged_bytes: 0,
             direct: Vec::new(),
+            pieces: PieceIndex::default(),
             counts: Counts::default(),
             torn: Vec::new(),
             unpacked: None,
@@ -270,10 +273,7 @@ impl<'a> Stage<'a> {
             }
             TxOp::OmapRmRange { coll, oid, first, last } => {
                 if let Some(id) = self.existing_omap(*coll, oid)? {
-                    let (from, to) = (key::numbered(id, first.as_bytes()), key::numbered(id, last.as_bytes()));
-                    for (k, _) in self.rows(Table::Omap, &from, &to, usize::MAX)? {
-                        self.changes.overlay.set(Table::Omap, &k, None);
-                    }
+                    self.remove_omap_range(&key::numbered(id, first.as_bytes()), &key::numbered(id, last.as_bytes()))?;
                 }
             }
             TxOp::OmapSetHeader { coll, oid, header } => {
@@ -332,16 +332,26 @@ impl<'a> Stage<'a> {
 
     /// Rows with the changes of this transaction.
     fn rows(&mut self, table: Table, from: &[u8], to: &[u8], max: usize) -> Result<Vec<(Vec<u8>, Bytes)>> {
-        // Rows of omaps are written at once.
-        if table != Table::Omap {
-            self.write_rows()?;
-        }
+        self.write_rows()?;
         let mut out = Vec::new();
         self.state.layers.scan(Some(&self.changes.overlay), table, from, to, &mut |k, v| {
             out.push((k.to_vec(), v.clone()));
             if out.len() >= max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         Ok(out)
+    }
+
+    /// The rows below this transaction are scanned apart from its own, so that the next scan can skip them.
+    fn remove_omap_range(&mut self, from: &[u8], to: &[u8]) -> Result<()> {
+        let overlay = &mut self.changes.overlay;
+        let own = overlay.range(Table::Omap, from, to).filter(|(_, value)| value.is_some());
+        let own: Vec<Vec<u8>> = own.map(|(key, _)| key.to_vec()).collect();
+        own.iter().for_each(|key| overlay.set(Table::Omap, key, None));
+        self.state.layers.scan(None, Table::Omap, from, to, &mut |key, _| {
+            overlay.set(Table::Omap, key, None);
+            ControlFlow::Continue(())
+        })?;
+        Ok(())
     }
 
     // Objects.

@@ -551,6 +551,22 @@ mod tests {
     }
 
     #[test]
+    fn nobody_steps_over_omap_keys_again_that_were_removed_by_range() {
+        let (coll, (_, _, store)) = (Coll::Meta, empty_store());
+        let submit = |ops| store.submit(0, &Transaction { ops }).unwrap();
+        let key = |n: u32| denc::ByteStr::from(format!("{n:02}"));
+        let keys = (0..50).map(|n| (key(n), bytes::Bytes::new())).collect();
+        submit(vec![TxOp::MkColl { coll, bits: 0 }, TxOp::OmapSet { coll, oid: object(0), keys }]);
+        for last in [10, 20].map(key) {
+            submit(vec![TxOp::OmapRmRange { coll, oid: object(0), first: "".into(), last }]);
+        }
+        let state = store.reader.shared.read_state();
+        let id = store.reader.onode_in(&state, coll, &object(0)).unwrap().unwrap().omap_id;
+        let next = state.layers.scanned().skip(kv::Table::Omap, &crate::key::numbered(id, b""));
+        assert_eq!(next, Some(crate::key::numbered(id, b"20")));
+    }
+
+    #[test]
     fn an_operation_is_refused_if_the_one_before_removed_its_collection() {
         let (coll, (_, _, store)) = (Coll::Meta, empty_store());
         let (touch, remove) = (TxOp::Touch { coll, oid: object(0) }, TxOp::Remove { coll, oid: object(0) });

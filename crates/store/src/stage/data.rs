@@ -1,5 +1,7 @@
 //! Changes of objects' data.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::{Result, Stage, SubmitError};
@@ -29,6 +31,27 @@ pub(super) struct OldBlock {
 pub(super) struct Copied {
     pub data: Vec<(u64, Bytes)>,
     pub unreadable: Vec<(u64, u64)>,
+}
+
+/// Finds the pieces of a transaction by their places. Most transactions never ask, so it is filled only then.
+#[derive(Default)]
+pub(super) struct PieceIndex {
+    /// By first block: the list that has the piece, and its position there.
+    places: BTreeMap<Phys, (usize, usize)>,
+    /// How many pieces of each list are in it.
+    known: [usize; 2],
+}
+
+impl PieceIndex {
+    /// The piece that has this block. The lists may only have grown since the last call.
+    fn find<'a>(&mut self, lists: [&'a [Piece]; 2], block: Phys) -> Option<&'a Piece> {
+        for (list, pieces) in lists.iter().enumerate() {
+            let new = std::mem::replace(&mut self.known[list], pieces.len())..pieces.len();
+            self.places.extend(new.map(|at| (pieces[at].phys, (list, at))));
+        }
+        let (_, (list, at)) = self.places.range(..=block).next_back()?;
+        Some(&lists[*list][*at]).filter(|piece| block < piece.phys + piece.blocks)
+    }
 }
 
 impl Stage<'_> {
@@ -207,8 +230,8 @@ impl Stage<'_> {
     }
 
     /// The data of this transaction that goes to a place on the disk.
-    pub(super) fn own_piece(&self, phys: Phys) -> Option<&Piece> {
-        self.logged.iter().chain(&self.direct).find(|p| (p.phys..p.phys + p.blocks).contains(&phys))
+    pub(super) fn own_piece(&mut self, phys: Phys) -> Option<&Piece> {
+        self.pieces.find([&self.logged, &self.direct], phys)
     }
 
     /// Marks the blocks of a range as unreadable, since their source was.

@@ -90,7 +90,7 @@ impl Stage<'_> {
     /// The data of an extent; `None` if it cannot be read.
     fn unpack(&mut self, extent: &Arc<Extent>) -> Option<&[u8]> {
         if self.unpacked.as_ref().is_none_or(|(known, _)| known.place() != extent.place()) {
-            let read = || {
+            let mut read = || {
                 let mut data = Vec::new();
                 self.stored(extent).and_then(|stored| extent.unpack(&stored, &mut data)).ok().map(|()| data)
             };
@@ -100,7 +100,7 @@ impl Stage<'_> {
         self.unpacked.as_ref()?.1.as_deref()
     }
 
-    fn stored(&self, extent: &Extent) -> std::result::Result<Vec<u8>, String> {
+    fn stored(&mut self, extent: &Extent) -> std::result::Result<Vec<u8>, String> {
         if self.own_piece(extent.place()).is_none() {
             return self.shared.read_extent(extent, Source::Anywhere);
         }

@@ -32,7 +32,9 @@ fn changes(rng: &mut Rng, model: &mut Model, used: &mut Bitmap, number: u64) -> 
         let table = Table::ALL[rng.below(5) as usize];
         // Numbers grow, as they do in a store.
         let (id, rest) = (number / 4 + rng.below(3), rng.below(400));
-        let key = [&id.to_be_bytes()[..], format!("name {rest:04}").as_bytes()].concat();
+        // Some names begin alike for longer than the part by which segments are found first.
+        let prefix = if table == Table::Omap { "a name with a very long beginning" } else { "name" };
+        let key = [&id.to_be_bytes()[..], format!("{prefix} {rest:04}").as_bytes()].concat();
         let value = (rng.below(4) > 0).then(|| Bytes::from(vec![rng.below(256) as u8; rng.below(60) as usize]));
         match value.clone() {
             Some(value) => drop(model.insert((table, key.clone()), value)),

@@ -245,9 +245,10 @@ impl View {
     fn segment_for(&self, run: usize, key: &[u8], start: Start) -> Option<&Arc<Segment>> {
         let (lasts, slices) = (self.lasts.get(run)?, &self.version.runs.get(run)?.slices);
         let first = lasts.partition_point(|last| *last < start);
-        let mut rest = lasts[first..].iter().zip(&slices[first..]);
         // The whole last key is another cache miss, and is needed only if it begins like the key.
-        let (_, slice) = rest.find(|(last, slice)| **last > start || *slice.segment.described.last >= *key)?;
+        let alike = if *lasts.get(first)? == start { lasts[first..].partition_point(|last| *last == start) } else { 0 };
+        let before = slices[first..first + alike].partition_point(|slice| *slice.segment.described.last < *key);
+        let slice = slices.get(first + before)?;
         slice.has(key).then_some(&slice.segment)
     }
 }
