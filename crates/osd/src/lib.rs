@@ -47,6 +47,7 @@ mod pings;
 mod ready_to_merge;
 mod recovery;
 mod recovery_throttle;
+mod removals;
 mod reserver;
 mod sessions;
 mod shutdown;
@@ -157,6 +158,7 @@ pub struct Osd {
     pg_out: Vec<PgOutput>,
     /// PGs that may have work to do without an input.
     run_queue: BTreeSet<SpgId>,
+    removals: removals::Removals,
     pg_creates: pg_creates::PgCreates,
     merges: ready_to_merge::Merges,
     deferred: deferred::DeferredMessages,
@@ -217,6 +219,7 @@ impl Osd {
             pg_cfg: PgConfig::for_disk(&cfg, 0, setup.is_rotational()),
             pg_out: Vec::new(),
             run_queue: BTreeSet::new(),
+            removals: removals::Removals::default(),
             pg_creates: pg_creates::PgCreates::default(),
             merges: ready_to_merge::Merges::default(),
             deferred: deferred::DeferredMessages::default(),
@@ -374,7 +377,10 @@ impl Node for Osd {
             }
             Input::Load(load) => self.scrubs.set_load(load),
             Input::Wake => self.wake(cx),
-            Input::Continue => self.run_pgs(cx),
+            Input::Continue => {
+                self.run_pgs(cx);
+                self.delete_some(cx);
+            }
             Input::Shutdown => self.shutdown(cx),
             Input::StoreFailed { why } => self.store_failed(cx, &why),
         }
@@ -413,6 +419,6 @@ impl Node for Osd {
     }
 
     fn runnable(&self) -> bool {
-        !self.run_queue.is_empty()
+        !self.run_queue.is_empty() || self.removals.is_runnable()
     }
 }

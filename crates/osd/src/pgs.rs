@@ -53,6 +53,9 @@ impl Osd {
         if pg.runnable(cx.now) {
             self.run_queue.insert(id);
         }
+        if pg.wants_to_delete(cx.now) {
+            self.removals.request(id, pg.holds_messages());
+        }
         for next in self.scrubs.take_granted() {
             self.timers.set(Timer::Pg(next), cx.now.mono);
         }
@@ -173,6 +176,7 @@ impl Osd {
 
     pub(crate) fn committed(&mut self, cx: &mut Cx, token: Token) {
         self.disk_latency.committed(token, cx.now.mono);
+        self.removals.committed(token);
         while let Some((submitted, owner)) = self.submitted.front().copied() {
             if submitted > token {
                 break;

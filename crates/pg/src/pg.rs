@@ -143,6 +143,11 @@ impl Pg {
         std::mem::take(&mut self.pg.waiting_for_map).into_iter()
     }
 
+    /// Whether [`Self::take_held`] has anything.
+    pub fn holds_messages(&self) -> bool {
+        !self.pg.waiting_for_map.is_empty()
+    }
+
     fn dispatch(&mut self, env: &mut Env, from: OsdId, msg: Message) {
         let (pg, tid) = (&mut self.pg, msg.tid);
         match (&mut self.role, msg.body) {
@@ -228,19 +233,20 @@ impl Pg {
 
     /// Timers: to be called at [`Pg::next_wakeup`] or later.
     pub fn wake(&mut self, env: &mut Env) {
-        if let Role::Primary(p) = &mut self.role {
-            p.timers_due(&mut self.pg, env);
+        match &mut self.role {
+            Role::Primary(p) => p.timers_due(&mut self.pg, env),
+            Role::Deleting(d) => d.wake(env.now),
+            Role::Replica(_) | Role::Failed => (),
         }
         self.step(env);
     }
 
-    /// Continues background work (deletion, trimming, scrubs). Whether there is more.
+    /// Continues background work (trimming, scrubs). Whether there is more.
     pub fn step(&mut self, env: &mut Env) -> bool {
         self.run_ready(env);
         let more = match &mut self.role {
             Role::Primary(p) => p.trim_some(&mut self.pg, env),
-            Role::Replica(_) => false,
-            Role::Deleting(d) => d.delete_some(&mut self.pg, env),
+            Role::Replica(_) | Role::Deleting(_) => false,
             Role::Failed => return false,
         };
         let more = more | self.step_scrub(env);
@@ -254,8 +260,7 @@ impl Pg {
         match &self.role {
             Role::Primary(p) => p.trim.is_runnable(now) || p.scrub.is_runnable(now),
             Role::Replica(r) => r.scrub.is_runnable(),
-            Role::Failed => false,
-            Role::Deleting(d) => d.next_wakeup().is_some_and(|at| at <= now.mono),
+            Role::Deleting(_) | Role::Failed => false,
         }
     }
 

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use node::Now;
 use os::{Coll, ObjectRead, TxOp};
 use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgLogData};
 
@@ -23,8 +24,8 @@ pub(crate) struct Deleting {
     /// The temp collection first, then the PG's own.
     colls: Vec<Coll>,
     next: GHObject,
-    /// `osd_delete_sleep` between batches.
-    not_before: Duration,
+    /// The end of a pause between batches (`osd_delete_sleep`).
+    not_before: Option<Duration>,
 }
 
 impl Pg {
@@ -51,7 +52,7 @@ impl Pg {
         pg.write_metadata();
         mark_deleting(pg.id, &mut pg.txn);
         let colls = vec![Coll::Temp(pg.id), pg.coll()];
-        self.role = Role::Deleting(Deleting { colls, next: GHObject::min(), not_before: env.now.mono });
+        self.role = Role::Deleting(Deleting { colls, next: GHObject::min(), not_before: None });
         self.pg.entered(env, self.state_name());
     }
 
@@ -65,6 +66,19 @@ impl Pg {
     /// Whether the copy is being deleted.
     pub fn is_deleting(&self) -> bool {
         matches!(self.role, Role::Deleting(_))
+    }
+
+    /// Whether [`Self::delete_some`] would do something now. The OSD decides when to call that.
+    pub fn wants_to_delete(&self, now: Now) -> bool {
+        matches!(&self.role, Role::Deleting(d) if d.next_coll(now).is_some())
+    }
+
+    /// Deletes a batch of objects.
+    pub fn delete_some(&mut self, env: &mut Env) {
+        if let Role::Deleting(d) = &mut self.role {
+            d.delete_some(&mut self.pg, env);
+            self.finish(env);
+        }
     }
 
     /// Whether everything is deleted, or will be once the transaction under way has committed.
@@ -98,17 +112,21 @@ impl Pg {
 }
 
 impl Deleting {
-    /// When the next batch may go.
     pub fn next_wakeup(&self) -> Option<Duration> {
-        (!self.colls.is_empty()).then_some(self.not_before)
+        self.not_before
     }
 
-    /// Deletes a batch; whether there is more to do at once.
-    pub fn delete_some(&mut self, pg: &mut PgCopy, env: &mut Env) -> bool {
-        let Some(coll) = self.colls.first().copied() else { return false };
-        if env.now.mono < self.not_before {
-            return false;
-        }
+    pub fn wake(&mut self, now: Now) {
+        self.not_before.take_if(|at| *at <= now.mono);
+    }
+
+    /// The collection of the next batch, if that may go now.
+    fn next_coll(&self, now: Now) -> Option<Coll> {
+        self.colls.first().copied().filter(|_| self.not_before.is_none_or(|at| at <= now.mono))
+    }
+
+    fn delete_some(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        let Some(coll) = self.next_coll(env.now) else { return };
         let batch = match env.store.collection_exists(coll) {
             true => env.store.list(coll, &self.next, env.cfg.target_transaction_size),
             false => Ok((Vec::new(), None)),
@@ -117,13 +135,12 @@ impl Deleting {
             Ok(found) => found,
             Err(e) => {
                 // Until all is gone, the copy must not count as removed.
-                self.not_before = env.now.mono + RETRY;
+                self.not_before = Some(env.now.mono + RETRY);
                 let text = format!("{} cannot be deleted: {e}", pg.id.pgid);
-                env.cluster_log(node::Level::Error, text);
-                return false;
+                return env.cluster_log(node::Level::Error, text);
             }
         };
-        self.not_before = env.now.mono + env.cfg.delete_sleep;
+        self.not_before = (!env.cfg.delete_sleep.is_zero()).then(|| env.now.mono + env.cfg.delete_sleep);
         for oid in objects.into_iter().filter(|o| next.is_none() || !o.is_pgmeta()) {
             pg.txn.push(TxOp::Remove { coll, oid });
         }
@@ -139,10 +156,8 @@ impl Deleting {
                 }
                 if self.colls.is_empty() {
                     pg.then.push(OnCommit::Removed);
-                    return false;
                 }
             }
         }
-        env.cfg.delete_sleep.is_zero()
     }
 }

@@ -586,13 +586,15 @@ impl Cluster {
 
     fn delete(&mut self) -> bool {
         let now = Now { mono: self.now, wall: UTime::default() };
-        let runnable = |h: &Host| h.pg.as_ref().is_some_and(|pg| pg.is_deleting() || pg.runnable(now));
+        let runnable = |h: &Host| h.pg.as_ref().is_some_and(|pg| pg.wants_to_delete(now) || pg.runnable(now));
         let osds: Vec<OsdId> = self.hosts.iter().filter(|(_, h)| runnable(h)).map(|(o, _)| *o).collect();
-        let mut any = false;
-        for osd in osds {
-            self.with_pg(osd, |pg, env| any |= pg.step(env) || !pg.is_deleting());
+        for osd in &osds {
+            self.with_pg(*osd, |pg, env| {
+                pg.step(env);
+                pg.delete_some(env);
+            });
         }
-        any
+        !osds.is_empty()
     }
 
     /// The monitors.

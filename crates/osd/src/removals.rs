@@ -1,0 +1,75 @@
+//! Decides which PG deletes its next batch of objects, and when.
+//!
+//! Only a few batches are uncommitted at a time, however many PGs are being deleted. Otherwise the removal of a large pool
+//! would keep the OSD from its clients and heartbeats for seconds, and pile up changes in memory. PGs are deleted one after
+//! the other, first those that are needed here again: their peering waits for that.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use node::Token;
+use pg::Pg;
+use types::SpgId;
+
+use crate::Osd;
+use crate::context::Cx;
+
+const UNCOMMITTED_MAX: usize = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct Removals {
+    /// PGs that want to delete a batch; with `false` if other OSDs wait for them.
+    waiting: BTreeSet<(bool, SpgId)>,
+    uncommitted: VecDeque<Token>,
+}
+
+impl Removals {
+    pub fn request(&mut self, id: SpgId, is_awaited: bool) {
+        self.waiting.insert((!is_awaited, id));
+    }
+
+    pub fn is_runnable(&self) -> bool {
+        !self.waiting.is_empty() && self.uncommitted.len() < UNCOMMITTED_MAX
+    }
+
+    fn next(&mut self) -> Option<SpgId> {
+        self.is_runnable().then(|| self.waiting.pop_first())?.map(|(_, id)| id)
+    }
+
+    pub fn committed(&mut self, up_to: Token) {
+        while self.uncommitted.pop_front_if(|token| *token <= up_to).is_some() {}
+    }
+}
+
+impl Osd {
+    /// Lets the next PG delete a batch, unless enough are uncommitted.
+    pub(crate) fn delete_some(&mut self, cx: &mut Cx) {
+        let Some(id) = self.removals.next() else { return };
+        let before = self.submitted.len();
+        self.with_pg(cx, id, Pg::delete_some);
+        self.removals.uncommitted.extend(self.submitted.get(before).map(|(token, _)| *token));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::PgId;
+
+    use super::*;
+
+    #[test]
+    fn a_few_batches_are_deleted_at_a_time_and_first_those_that_others_wait_for() {
+        let mut removals = Removals::default();
+        (0..100).for_each(|seed| removals.request(PgId::new(1, seed).into(), seed == 50));
+        let run = |removals: &mut Removals| {
+            let mut seeds = Vec::new();
+            while let Some(id) = removals.next() {
+                seeds.push(id.pgid.seed);
+                removals.uncommitted.push_back(Token(seeds.len() as u64));
+            }
+            seeds
+        };
+        assert_eq!(run(&mut removals), [50, 0, 1, 2]);
+        removals.committed(Token(2));
+        assert_eq!(run(&mut removals), [3, 4]);
+    }
+}
