@@ -357,6 +357,9 @@ impl Pg {
 
     /// Tries all that is ready, until nothing is.
     pub(crate) fn run_ready(&mut self, env: &mut Env) {
+        if let Role::Primary(p) = &mut self.role {
+            p.start_awaited(&mut self.pg, env);
+        }
         while let Some(op) = self.pg.waiting.ready.pop() {
             self.admit(env, op);
         }
@@ -577,7 +580,7 @@ impl Primary {
         self.serve_op(pg, env, ClientOp { lock, ..op });
     }
 
-    /// The object has to be recovered first: at once, whatever else is in the queue.
+    /// The object has to be recovered first, before those that no client waits for.
     fn wait_for_object(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: HObject) {
         self.unlock(pg, &mut op);
         let hold_back = env.cfg.backoff_on_degraded || env.cfg.backoff_on_unfound && self.missing_loc.is_unfound(&soid);
@@ -585,12 +588,12 @@ impl Primary {
         // would never be lifted.
         if hold_back && soid.is_head() && op.knows_backoff() {
             pg.back_off_object(env, &op, soid.clone());
-            return self.recover_now(pg, env, &soid);
+            return self.recover_soon(pg, env, &soid);
         }
         let here = pg.missing.contains(&soid);
         op.delayed(env.now, if here { "waiting for missing object" } else { "waiting for degraded object" });
         pg.waiting.for_object.entry(soid.clone()).or_default().push(op);
-        self.recover_now(pg, env, &soid);
+        self.recover_soon(pg, env, &soid);
     }
 
     /// Runs the op vector, and does what follows from the outcome. The op holds its lock.
@@ -800,6 +803,7 @@ impl PgCopy {
     ) -> R {
         let next_version = self.next_version();
         let has_peers = primary.is_none_or(|p| p.actingbackfill.len() > 1);
+        self.contexts.set_limit(env.cfg.contexts_of_pg());
         let mut op_env = OpEnv {
             now: env.now,
             pgid: self.id,

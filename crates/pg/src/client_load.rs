@@ -52,6 +52,13 @@ impl Share {
         }
     }
 
+    /// The operation has turned out to need this much.
+    pub fn raise_to(&mut self, bytes: u64) {
+        if bytes > self.bytes && self.held {
+            self.load.0.bytes.fetch_add(bytes - std::mem::replace(&mut self.bytes, bytes), Relaxed);
+        }
+    }
+
     pub fn release(&mut self) {
         if std::mem::take(&mut self.held) {
             self.load.0.ops.fetch_sub(1, Relaxed);

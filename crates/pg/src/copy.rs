@@ -271,8 +271,10 @@ impl PgCopy {
         EVersion::new(self.map.epoch, self.log.head.version.max(self.info.last_update.version) + 1)
     }
 
-    /// Takes an entry into the log and the info (Ceph: `add_log_entry`).
-    pub fn append_entry(&mut self, entry: LogEntry) {
+    /// Takes an entry into the log and the info (Ceph: `add_log_entry`). Unlike in Ceph, the log does not keep a clone's
+    /// snapshots, which may be thousands: recovery takes them from the snapset.
+    pub fn append_entry(&mut self, mut entry: LogEntry) {
+        entry.clear_snaps();
         if self.info.last_complete == self.info.last_update {
             self.info.last_complete = entry.version;
         }

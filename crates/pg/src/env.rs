@@ -219,6 +219,7 @@ pub struct PgConfig {
     pub pg_log_trim_min: usize,
     pub pg_log_trim_max: usize,
     pub pg_log_dups_tracked: usize,
+    pub pg_object_context_cache_count: usize,
     /// How many PGs this OSD holds; shares `target_pg_log_entries_per_osd` among them.
     pub pgs: usize,
     pub recovery_max_chunk: u64,
@@ -288,6 +289,7 @@ impl PgConfig {
             pg_log_trim_min: count("osd_pg_log_trim_min"),
             pg_log_trim_max: count("osd_pg_log_trim_max"),
             pg_log_dups_tracked: count("osd_pg_log_dups_tracked"),
+            pg_object_context_cache_count: count("osd_pg_object_context_cache_count"),
             pgs,
             recovery_max_chunk: c.u64("osd_recovery_max_chunk"),
             recovery_max_omap_entries_per_chunk: count("osd_recovery_max_omap_entries_per_chunk"),
@@ -334,6 +336,21 @@ impl PgConfig {
 }
 
 impl PgConfig {
+    /// How many object contexts a PG keeps. Unlike in Ceph, that is more than configured if the OSD has few PGs. With the
+    /// default, the contexts of all PGs that it leads take about 10 MiB.
+    pub(crate) fn contexts_of_pg(&self) -> usize {
+        const MANY_PGS: usize = 768;
+        const FACTOR_MAX: usize = 24;
+        self.pg_object_context_cache_count.saturating_mul((MANY_PGS / self.pgs.max(1)).clamp(1, FACTOR_MAX))
+    }
+
+    /// How many objects that clients wait for a PG pulls at once, and how many it pushes. If the OSD leads a third of its PGs,
+    /// their smallest pieces together are as large as four ordinary ones.
+    pub(crate) fn awaited_recoveries_of_pg(&self) -> usize {
+        let of_osd = 4 * self.recovery_max_chunk / crate::replicated::AWAITED_PIECE_MIN;
+        (3 * of_osd as usize / self.pgs.max(1)).max(2)
+    }
+
     /// How long a PG's log may grow (Ceph: `PG::get_target_pg_log_entries`).
     pub(crate) fn pg_log_entries(&self) -> usize {
         let share = self.target_pg_log_entries_per_osd / self.pgs.max(1);

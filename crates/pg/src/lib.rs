@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod active;
+mod awaited;
 mod backfill;
 mod backoff;
 mod bad_copies;

@@ -9,7 +9,7 @@
 use denc::from_bytes;
 use foldhash::HashMap;
 use os::{Coll, ObjectRead, ReadError};
-use types::{GHObject, HObject, ObjectInfo, SnapSet};
+use types::{GHObject, HObject, IntervalSet, ObjectInfo, SnapSet};
 
 /// `OI_ATTR`: the attribute that holds the object's `object_info_t`.
 pub const OI_ATTR: &str = "_";
@@ -36,6 +36,13 @@ impl ObjectContext {
     pub fn absent(soid: HObject) -> Self {
         let oi = ObjectInfo { soid, ..ObjectInfo::default() };
         Self { obs: ObjectState { exists: false, oi }, ssc: SnapSet::default() }
+    }
+
+    /// Approximate memory use.
+    fn mem_bytes(&self) -> usize {
+        let ranges: usize = self.ssc.clone_overlap.values().map(IntervalSet::num_intervals).sum();
+        let snaps: usize = self.ssc.clone_snaps.values().map(Vec::len).sum();
+        CONTEXT_BYTES + self.ssc.clones.len() * CLONE_BYTES + (ranges + snaps) * ITEM_BYTES
     }
 }
 
@@ -93,20 +100,33 @@ struct Slot {
     rw: RwState,
 }
 
-/// How many contexts are kept that nobody holds a lock on (Ceph: `osd_pg_object_context_cache_count`
-/// is 64; ours hold no locks of their own and are cheaper than a read of the store).
-const IDLE_CONTEXTS_MAX: usize = 1024;
+/// About the memory of a context without clones.
+const CONTEXT_BYTES: usize = 512;
+/// What a snapset needs for a clone besides its lists, and for an item in these.
+const CLONE_BYTES: usize = 112;
+const ITEM_BYTES: usize = 16;
 
 /// The contexts of one PG, loaded from the store on first use, and the locks on its objects.
 #[derive(Debug, Default)]
 pub struct ObjectContexts {
     // Never iterated where order could be seen.
     slots: HashMap<HObject, Slot>,
+    /// For how many contexts without clones there is memory.
+    limit: usize,
+    /// The memory of those that were added since idle ones were last dropped, …
+    added_bytes: usize,
+    /// … and how many were in use then.
+    in_use: usize,
 }
 
 impl ObjectContexts {
     pub fn count(&self) -> usize {
         self.slots.len()
+    }
+
+    /// Sets how many idle contexts are kept at most. Those with many clones count several times.
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
     }
 
     /// The context of `soid`, read from the store unless it is here; one that does not exist if the
@@ -124,6 +144,7 @@ impl ObjectContexts {
         if self.slots.get(soid).is_none_or(|s| s.context.is_none()) {
             self.make_room();
             let context = read_context(store, coll, soid)?;
+            self.added_bytes += context.mem_bytes();
             return Ok(self.slots.entry(soid.clone()).or_default().context.insert(context));
         }
         Ok(self.slots.get_mut(soid).and_then(|s| s.context.as_mut()).expect("it was just found"))
@@ -136,10 +157,15 @@ impl ObjectContexts {
 
     /// Replaces the context.
     pub fn put(&mut self, context: ObjectContext) {
+        let bytes = context.mem_bytes();
         match self.slots.get_mut(&context.obs.oi.soid) {
-            Some(slot) => slot.context = Some(context),
+            Some(slot) => {
+                let before = slot.context.replace(context).map_or(0, |before| before.mem_bytes());
+                self.added_bytes += bytes.saturating_sub(before);
+            }
             None => {
                 self.make_room();
+                self.added_bytes += bytes;
                 let soid = context.obs.oi.soid.clone();
                 self.slots.insert(soid, Slot { context: Some(context), rw: RwState::Free });
             }
@@ -196,11 +222,20 @@ impl ObjectContexts {
         self.slots.clear();
     }
 
+    /// Drops all idle contexts at once, so that it does not depend on the map's order, and seldom enough to take constant
+    /// time for each that was added.
     fn make_room(&mut self) {
-        if self.slots.len() >= IDLE_CONTEXTS_MAX {
-            // All of the idle ones at once: amortised, and independent of the map's order.
-            self.slots.retain(|_, slot| slot.rw != RwState::Free);
+        if self.added_bytes < self.limit.max(self.in_use) * CONTEXT_BYTES {
+            return;
         }
+        let rest = self.slots.drain().filter(|(soid, slot)| slot.rw != RwState::Free || soid.is_snap());
+        let (locked, mut clones): (Vec<_>, Vec<_>) = rest.partition(|(_, slot)| slot.rw != RwState::Free);
+        self.slots.shrink_to(self.limit);
+        self.slots.extend(locked);
+        // The store may not show the write yet that holds the lock of their head.
+        clones.retain(|(clone, _)| self.is_locked(&clone.head()));
+        self.slots.extend(clones);
+        (self.added_bytes, self.in_use) = (0, self.slots.len());
     }
 }
 
@@ -246,4 +281,37 @@ fn read_context(store: &dyn ObjectRead, coll: Coll, soid: &HObject) -> Result<Ob
         false => SnapSet::default(),
     };
     Ok(ObjectContext { obs: ObjectState { exists: true, oi }, ssc })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn head(n: u32) -> HObject {
+        HObject { oid: n.to_string().into(), snap: types::SNAP_HEAD, ..HObject::default() }
+    }
+
+    #[test]
+    fn fewer_contexts_are_kept_if_they_have_many_clones() {
+        let most_kept = |clones| {
+            let mut contexts = ObjectContexts { limit: 100, ..ObjectContexts::default() };
+            let ssc = SnapSet { clones: (0..clones).collect(), ..SnapSet::default() };
+            let count_after = |n| {
+                contexts.put(ObjectContext { ssc: ssc.clone(), ..ObjectContext::absent(head(n)) });
+                contexts.count()
+            };
+            (0..1000).map(count_after).max()
+        };
+        assert_eq!([0, 100].map(most_kept), [Some(100), Some(5)]);
+    }
+
+    #[test]
+    fn a_locked_head_and_its_clones_are_kept() {
+        let mut contexts = ObjectContexts::default();
+        assert!(contexts.try_lock(&head(0), Lock::Write));
+        let family = |n| [head(n).with_snap(7), head(n)];
+        (0..100).flat_map(family).for_each(|soid| contexts.put(ObjectContext::absent(soid)));
+        let is_kept = |n| family(n).map(|soid| contexts.get(&soid).is_some());
+        assert_eq!([0, 1].map(is_kept), [[true; 2], [false; 2]]);
+    }
 }

@@ -1,8 +1,8 @@
 //! Log-based recovery on the primary: which object is next, and how far each is.
 //!
 //! What the primary lacks it pulls, then pushes to the replicas that lack it as well. Deletes are carried out, not
-//! copied. An object that a client waits for goes first, without waiting for a slot. (Ceph:
-//! `PrimaryLogPG::recover_primary`, `recover_replicas`, `maybe_kick_recovery`)
+//! copied. An object that a client waits for goes first ([`crate::awaited`]). (Ceph: `PrimaryLogPG::recover_primary`,
+//! `recover_replicas`)
 //!
 //! [`Recovery`] keeps what is being done for each object; the primary carries it out.
 
@@ -13,8 +13,9 @@ use os::TxOp;
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, OsdId, PgShard, Version, osdmap_flag};
 
+use crate::awaited::{AwaitedQueue, Direction};
 use crate::copy::{OnCommit, PgCopy};
-use crate::env::{Env, PgOutput};
+use crate::env::{Env, PgConfig, PgOutput};
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::replica::Replica;
@@ -39,12 +40,23 @@ enum Work {
     Delete(SortedSet<OsdId>),
 }
 
+impl Work {
+    fn direction(&self) -> Option<Direction> {
+        match self {
+            Self::Pull(..) | Self::Landing => Some(Direction::Pull),
+            Self::Push(_) => Some(Direction::Push),
+            Self::Delete(_) => None,
+        }
+    }
+}
+
 /// The objects that are being recovered.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     objects: BTreeMap<HObject, Work>,
     /// Objects that hold a slot of the OSD.
     slotted: BTreeSet<HObject>,
+    pub awaited: AwaitedQueue,
     /// The OSD has been asked for slots since it last gave some.
     pub queued: bool,
     /// The cluster log says that objects are lost.
@@ -218,6 +230,14 @@ impl Recovery {
         self.slotted.remove(soid)
     }
 
+    /// The next object that clients wait for, unless enough are under way without a slot.
+    pub fn next_awaited(&mut self, cfg: &PgConfig) -> Option<HObject> {
+        self.awaited.pop(|direction| {
+            let alike = self.objects.iter().filter(|(_, work)| work.direction() == Some(direction));
+            alike.filter(|(soid, _)| !self.slotted.contains(soid)).count() < cfg.awaited_recoveries_of_pg()
+        })
+    }
+
     /// The interval is over. Gives how many slots are free again.
     pub fn interrupt(&mut self) -> u32 {
         std::mem::take(self).slotted.len() as u32
@@ -290,7 +310,7 @@ impl Primary {
         next
     }
 
-    /// Recovers an object at once, because a client waits for it.
+    /// Recovers an object at once, without a slot.
     pub(crate) fn recover_now(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         let soid = &pg.head_first(soid).into_owned();
         if !self.recovery.is_recovering(soid)
@@ -306,13 +326,6 @@ impl Primary {
     fn start_if_possible(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         if !self.recovery.is_recovering(soid) && !self.missing_loc.is_unfound(soid) {
             self.recover_object(pg, env, soid);
-        }
-    }
-
-    /// The same for all objects that clients wait for. Sources may have been found or lost.
-    pub(crate) fn recover_awaited(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        if self.serves(pg) && self.missing_loc.all().next().is_some() {
-            pg.awaited_objects().iter().for_each(|soid| self.recover_now(pg, env, soid));
         }
     }
 

@@ -22,6 +22,9 @@ use os::{Coll, ObjectRead, ReadError, Transaction, TxOp};
 use sorted::{SortedMap, SortedSet};
 use types::{GHObject, HObject, LogEntry, PgId, PoolId, SNAP_DIR, SNAP_HEAD, SnapId, SnapSet, features};
 
+/// About what the index takes for each snapshot of a clone.
+pub(crate) const BYTES_PER_SNAP: usize = 200;
+
 type Snaps = SortedSet<SnapId>;
 
 fn mapper() -> GHObject {

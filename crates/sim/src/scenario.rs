@@ -53,6 +53,10 @@ fn run_sized(seed: u64, wide: bool, trace: Trace, show: &mut dyn FnMut(&Trace)) 
     if seed % 4 == 2 {
         scrub_always(&mut plan);
     }
+    if seed % 7 < 3 {
+        // Clients have too few objects to fill this cache.
+        plan.options.push(("osd_pg_object_context_cache_count".to_owned(), "0".to_owned()));
+    }
     if seed % 3 == 1 {
         // Clients have too few objects to reach the default, at which a PG gets another primary during recovery.
         plan.options.push(("osd_force_auth_primary_missing_objects".to_owned(), "0".to_owned()));

@@ -308,6 +308,12 @@ impl LogEntry {
         denc::from_bytes(self.rare().snaps_raw.clone()).unwrap_or_default()
     }
 
+    pub fn clear_snaps(&mut self) {
+        if let Some(rare) = self.rare.take_if(|rare| !rare.snaps_raw.is_empty()) {
+            self.rare = RareOfEntry { snaps_raw: Vec::new(), ..*rare }.boxed();
+        }
+    }
+
     pub fn set_snaps(&mut self, snaps: &[SnapId]) {
         let mut e = Encoder::new(0);
         e.seq(snaps.iter());

@@ -173,7 +173,9 @@ impl<'a, 'e> Exec<'a, 'e> {
             result = match outcome {
                 Ok(value) => value.unwrap_or(result),
                 Err(Stop::Errno(errno)) => -errno,
-                Err(blocked) => return Err(blocked),
+                // An earlier op that lacks its data may yet fail.
+                Err(Stop::Blocked(_)) if !self.wanted.is_empty() => break,
+                Err(stop) => return Err(stop),
             };
             out.rval = result;
             if result < 0 {

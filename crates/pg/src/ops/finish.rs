@@ -119,7 +119,7 @@ impl Exec<'_, '_> {
         if !self.access.returnvec {
             return Vec::new();
         }
-        let results = &reply.ops[..self.returns_that_fit(reply)];
+        let results = &reply.ops[..self.returns_that_fit(reply).min(returns_that_matter(reply))];
         results.iter().map(|o| OpReturn { rval: o.rval, data: self.kept(o).to_vec() }).collect()
     }
 

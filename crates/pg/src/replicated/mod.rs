@@ -23,6 +23,6 @@ mod pull;
 mod push;
 mod write;
 
-pub(crate) use piece::{Piece, TempObject, Transfer, bytes_to_come};
+pub(crate) use piece::{AWAITED_PIECE_MIN, Piece, TempObject, Transfer, bytes_to_come};
 pub(crate) use push::Pushes;
 pub(crate) use write::RepOps;

@@ -6,8 +6,8 @@
 //! place; one of several is put together in the temp collection and moved when it is whole, so that
 //! an interrupted transfer leaves what was there before.
 //!
-//! Objects that clients wait for are all recovered at once, however many they are. Their pieces have less data, because
-//! source and receiver hold each piece in memory.
+//! Many objects that clients wait for are recovered at once. Their pieces are smaller, because source and receiver hold each
+//! piece in memory.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,10 @@ const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
 /// The size of a piece of an object that a client waits for, if the PG recovers nothing else; …
 const AWAITED_PIECE_MAX: u64 = 1 << 20;
 /// … and if it recovers many objects. The store compresses at most this much at a time.
-const AWAITED_PIECE_MIN: u64 = 128 << 10;
+pub(crate) const AWAITED_PIECE_MIN: u64 = 128 << 10;
+
+/// About the least memory that an omap entry takes while it is sent.
+const OMAP_ENTRY_BYTES: u64 = 128;
 
 /// The bits of a push's number that tell it from others; those above have the number of the sender's last write.
 pub(super) const COUNTER_BITS: u32 = 16;
@@ -60,7 +63,7 @@ pub(crate) struct Piece {
     pub transfer: Transfer,
     /// It replaces a bad copy.
     pub is_repair: bool,
-    /// The limit for its data.
+    /// The limit for its data, and for its omap entries.
     pub max_bytes: u64,
 }
 
@@ -207,7 +210,7 @@ impl PgCopy {
         // Large attributes and a large omap value would not fit into one message.
         let is_full = pairs_bytes(&push.attrset) + push.omap_header.len() as u64 > ATTRS_WITH_OMAP_MAX;
         if !before.omap_complete && !is_full {
-            self.add_omap(env, &oid, &mut push.omap_entries, &mut after)?;
+            self.add_omap(env, &oid, piece.max_bytes, &mut push.omap_entries, &mut after)?;
         }
         let (off, len) = piece.range();
         // The receiver truncates the object to its size first, so what is left out is a hole there, too.
@@ -225,10 +228,11 @@ impl PgCopy {
         &self,
         env: &Env,
         oid: &GHObject,
+        max_bytes: u64,
         entries: &mut SortedMap<ByteStr, Bytes>,
         after: &mut ObjectRecoveryProgress,
     ) -> Result<(), ReadError> {
-        let max = env.cfg.recovery_max_omap_entries_per_chunk.max(1);
+        let max = env.cfg.recovery_max_omap_entries_per_chunk.min((max_bytes / OMAP_ENTRY_BYTES) as usize).max(1);
         let coll = self.coll();
         let from = after.omap_recovered_to.clone();
         let mut pairs: Vec<(ByteStr, Bytes)> = Vec::new();
@@ -239,7 +243,7 @@ impl PgCopy {
         }
         let (rest, mut more) = env.store.omap_range(coll, oid, from_key, max + 1)?;
         pairs.extend(rest);
-        let mut left = env.cfg.recovery_max_chunk;
+        let mut left = max_bytes;
         for (key, value) in pairs {
             let size = (key.len() + value.len()) as u64;
             if entries.len() >= max || size > left && !entries.is_empty() {

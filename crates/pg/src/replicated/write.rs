@@ -14,7 +14,9 @@ use denc::{Encoder, to_bytes};
 use messages::{MOSDOpReply, MOSDRepOp, MOSDRepOpReply};
 use node::{Level, Token};
 use os::{Coll, Transaction, TxOp};
-use types::{EVersion, Epoch, GHObject, HObject, LogEntry, OsdId, OsdReqId, PgShard, features, op_flag, osd_flag};
+use types::{
+    EVersion, Epoch, GHObject, HObject, LogEntry, OsdId, OsdReqId, PgShard, SnapId, features, op_flag, osd_flag,
+};
 
 use crate::client::ClientOp;
 use crate::copy::{OnCommit, PgCopy};
@@ -24,6 +26,7 @@ use crate::ops::WriteSet;
 use crate::persist::EncodedEntry;
 use crate::primary::Primary;
 use crate::replica::Replica;
+use crate::snap_map;
 use crate::space::space_needed;
 use crate::track::Event;
 use crate::watch::Effects;
@@ -207,6 +210,11 @@ impl Primary {
         let creates = last.is_update() && last.prior_version.is_zero();
         let (entries, data) = (encode_entries(&ws.log), to_bytes(&ws.txn, features::ALL));
         let encoded = EncodedEntry::only_one(&ws.log, &entries);
+        if let Some(op) = &mut op {
+            // Snapshots make a small write large: it carries the snapset, and a new clone is indexed for each of its own.
+            let snaps = ws.log[0].rare().snaps_raw.len() / size_of::<SnapId>();
+            op.share.raise_to((data.len() + snaps * snap_map::BYTES_PER_SNAP) as u64);
+        }
         let sent = Sent { reqid, poid, creates, entries, data };
         let need = if env.space.is_low() { space_needed(env.store, pg.coll(), &ws.txn) } else { 0 };
         self.log_write(pg, env, ws.log, ws.contexts, &ws.stats);

@@ -5,6 +5,7 @@
 
 mod caps;
 mod cluster;
+mod memory;
 mod pg_num;
 mod query;
 mod show;

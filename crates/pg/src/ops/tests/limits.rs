@@ -60,12 +60,15 @@ fn the_log_does_not_keep_what_a_failed_write_has_read() {
     assert!(denc::to_bytes(entry, types::features::ALL).len() < 1000);
 }
 
-#[test]
-fn a_request_copies_only_once() {
+fn copy_from(name: &str) -> OsdOp {
     let args = OpArgs::CopyFrom { snapid: SNAP_HEAD, src_version: 0, flags: 0, src_fadvise_flags: 0 };
     let locator = types::ObjectLocator { pool: POOL, ..Default::default() };
-    let from = |name: &str| OsdOp::new(op::COPY_FROM, args, denc::to_bytes(&(ByteStr::from(name), locator.clone()), 0));
-    let msg = MOSDOp { ops: vec![from("a"), from("b")], ..MOSDOp::default() };
+    OsdOp::new(op::COPY_FROM, args, denc::to_bytes(&(ByteStr::from(name), locator), 0))
+}
+
+#[test]
+fn a_request_copies_only_once() {
+    let msg = MOSDOp { ops: vec![copy_from("a"), copy_from("b")], ..MOSDOp::default() };
     assert_eq!(Access::of(&msg), Err(EINVAL));
 }
 
@@ -129,14 +132,14 @@ fn an_omap_that_is_too_large_to_be_copied_takes_no_write_that_needs_a_clone() {
 fn the_log_keeps_only_so_many_results_of_a_request() {
     let mut r = Rig::new();
     r.msg.flags = osd_flag::RETURNVEC;
-    let mut run = |last: OsdOp| {
+    let mut run = |last: OsdOp, most_bytes| {
         let result = r.run("o", [vec![write(0, "x"); 20_000], vec![last]].concat());
-        assert!(denc::to_bytes(r.log.last().expect("a write"), types::features::ALL).len() < 5000);
+        assert!(denc::to_bytes(r.log.last().expect("a write"), types::features::ALL).len() < most_bytes);
         (result, r.log.len())
     };
-    assert_eq!(run(write(0, "y")), (0, 1));
-    assert_eq!(run(plain(op::STAT)), (-EOVERFLOW, 1), "a resend would not get the last result");
-    assert_eq!(run(with_flags(plain(op::CREATE), op_flag::EXCL)), (-EEXIST, 2));
+    assert_eq!(run(write(0, "y"), 500), (0, 1));
+    assert_eq!(run(plain(op::STAT), 500), (-EOVERFLOW, 1), "a resend would not get the last result");
+    assert_eq!(run(with_flags(plain(op::CREATE), op_flag::EXCL), 5000), (-EEXIST, 2));
 }
 
 #[test]
@@ -168,4 +171,5 @@ fn the_data_of_all_checksums_and_comparisons_is_read_in_one_round() {
     assert_eq!(r.bulk_reads.len(), 4);
     assert_eq!(r.run("o", vec![compare(4), compare(1), write(0, "x")]), -MAX_ERRNO);
     assert_eq!(r.data("o").slice(..4), "same");
+    assert_eq!(r.run("o", vec![compare(1), copy_from("absent")]), -MAX_ERRNO);
 }

@@ -112,6 +112,8 @@ pub struct Cluster {
     copied: Vec<Message>,
     /// Bytes of data in pushes.
     pub pushed: usize,
+    /// What flow control counts for the ops that the last call has left unanswered.
+    pub client_bytes: u64,
     /// Flags of the ops that clients send.
     pub op_flags: u32,
     /// The namespace and the locator of clients' objects.
@@ -174,6 +176,7 @@ impl Cluster {
             asked: BTreeMap::new(),
             copied: Vec::new(),
             pushed: 0,
+            client_bytes: 0,
             op_flags: 0,
             namespace: String::new(),
             locator: String::new(),
@@ -283,6 +286,7 @@ impl Cluster {
         host.tokens = tokens;
         host.scrubs = scrubs;
         host.space = space;
+        self.client_bytes = tracker.client_load().bytes();
         self.perform(osd, out);
         result
     }
