@@ -41,8 +41,9 @@ mod reads;
 use links::make_addresses;
 use reads::ReadsEvent;
 
-/// How often a node may continue by itself before sockets are checked.
+/// How often, and for how long, a node may continue by itself before sockets are served.
 const CONTINUE_MAX: usize = 64;
+const CONTINUE_TIME_MAX: Duration = Duration::from_millis(2);
 /// How many turns may pass before their transactions and messages are sent.
 const GATHER_MAX: usize = 4;
 /// With this much data to store and to send on, nothing more is gathered: other OSDs and the disk can start on it.
@@ -168,7 +169,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
             let more = self.turn();
             // Let tokio poll the sockets, and handle what it finds before committing and sending: each commit and each
             // write to a socket costs as much as processing an operation.
-            if self.exit.is_none() && gathered < GATHER_MAX && !self.has_gathered_enough() {
+            // Not while the node has work of its own left, since answers would wait for more of that.
+            let gathers = gathered < GATHER_MAX && !self.has_gathered_enough() && !self.shell.node().runnable();
+            if self.exit.is_none() && gathers {
                 gathered += 1;
                 tokio::task::yield_now().await;
                 if more || self.has_input() {
@@ -244,8 +247,8 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.take_completions();
         self.take_reads();
         self.serve_timers();
-        let mut rounds = 0;
-        while rounds < CONTINUE_MAX && self.shell.node().runnable() {
+        let (mut rounds, until) = (0, self.mono + CONTINUE_TIME_MAX);
+        while rounds < CONTINUE_MAX && self.mono < until && self.shell.node().runnable() {
             self.handle(Input::Continue);
             self.settle();
             rounds += 1;
