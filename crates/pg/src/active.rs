@@ -102,6 +102,7 @@ impl Primary {
         };
         self.enter(pg, env, Phase::Active(active));
         self.queue_removed_snaps(pg);
+        pg.contexts.set_limit(env.cfg.contexts_of_pg());
         self.need_up_thru = false;
         pg.activate_self();
         pg.last_update_ondisk = pg.info.last_update;

@@ -2,9 +2,10 @@
 //!
 //! Unlike in Ceph, only so many are under way at once, because each takes memory here and on the other members. The rest
 //! follow in the order in which they were asked for. Pulls and pushes are counted apart, so that a replica that takes
-//! nothing does not hold up reads.
+//! nothing does not hold up reads. Transfers that stall, as on a full disk, stop counting: others may well succeed.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use types::HObject;
 
@@ -12,39 +13,69 @@ use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::primary::Primary;
 
+/// Transfers have stalled if no piece in their direction has arrived for so long.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
     Pull,
     Push,
 }
 
+const DIRECTIONS: [Direction; 2] = [Direction::Pull, Direction::Push];
+
 /// Objects that wait for their turn.
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedQueue {
     /// By [`Direction`].
-    queues: [VecDeque<HObject>; 2],
+    lanes: [Lane; 2],
     queued: BTreeSet<HObject>,
 }
 
+#[derive(Debug, Default)]
+struct Lane {
+    queue: VecDeque<HObject>,
+    /// When a transfer last began or advanced.
+    progress_at: Duration,
+    stalled: BTreeSet<HObject>,
+}
+
+impl Lane {
+    fn stalls_at(&self) -> Option<Duration> {
+        (!self.queue.is_empty()).then_some(self.progress_at + STALLED_AFTER)
+    }
+}
+
 impl AwaitedQueue {
-    pub fn push(&mut self, direction: Direction, soid: &HObject) {
+    fn push(&mut self, direction: Direction, soid: &HObject) {
         if self.queued.insert(soid.clone()) {
-            self.queues[direction as usize].push_back(soid.clone());
+            self.lanes[direction as usize].queue.push_back(soid.clone());
         }
     }
 
-    /// The next object in a direction that `has_room`.
-    pub fn pop(&mut self, has_room: impl Fn(Direction) -> bool) -> Option<HObject> {
-        let is_due = |direction: &Direction| !self.queues[*direction as usize].is_empty() && has_room(*direction);
-        let direction = [Direction::Pull, Direction::Push].into_iter().find(is_due)?;
-        self.queues[direction as usize].pop_front().inspect(|soid| _ = self.queued.remove(soid))
+    fn pop(&mut self, direction: Direction) -> Option<HObject> {
+        self.lanes[direction as usize].queue.pop_front().inspect(|soid| _ = self.queued.remove(soid))
+    }
+
+    pub fn note_progress(&mut self, direction: Direction, now: Duration) {
+        self.lanes[direction as usize].progress_at = now;
+    }
+
+    /// When [`Primary::start_awaited`] has to be called at the latest.
+    pub fn next_wakeup(&self) -> Option<Duration> {
+        self.lanes.iter().filter_map(Lane::stalls_at).min()
     }
 }
 
 impl Primary {
     /// A client waits for this object.
     pub(crate) fn recover_soon(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
-        let direction = if pg.missing.contains(&pg.head_first(soid)) { Direction::Pull } else { Direction::Push };
+        let first = pg.head_first(soid);
+        // That takes neither memory nor space.
+        if self.missing_loc.needs(&first).is_some_and(|item| item.is_delete) {
+            return self.recover_now(pg, env, soid);
+        }
+        let direction = if pg.missing.contains(&first) { Direction::Pull } else { Direction::Push };
         self.recovery.awaited.push(direction, soid);
         self.start_awaited(pg, env);
     }
@@ -58,9 +89,28 @@ impl Primary {
 
     /// Starts those whose turn it is.
     pub(crate) fn start_awaited(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        while let Some(soid) = self.recovery.next_awaited(env.cfg) {
-            self.recover_now(pg, env, &soid);
+        if self.recovery.awaited.queued.is_empty() {
+            return;
         }
+        for direction in DIRECTIONS {
+            if self.recovery.awaited.lanes[direction as usize].stalls_at().is_some_and(|at| at <= env.now.mono) {
+                let stalled = self.recovery.without_slot(direction).cloned().collect();
+                self.recovery.awaited.lanes[direction as usize].stalled = stalled;
+            }
+            while self.has_room_for(env, direction)
+                && let Some(soid) = self.recovery.awaited.pop(direction)
+            {
+                self.recovery.awaited.note_progress(direction, env.now.mono);
+                self.recover_now(pg, env, &soid);
+            }
+        }
+    }
+
+    /// Whether another transfer may begin without a slot.
+    pub(crate) fn has_room_for(&self, env: &Env, direction: Direction) -> bool {
+        let stalled = &self.recovery.awaited.lanes[direction as usize].stalled;
+        let moving = self.recovery.without_slot(direction).filter(|soid| !stalled.contains(soid));
+        moving.count() < env.cfg.awaited_recoveries_of_pg()
     }
 }
 
@@ -69,12 +119,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_object_is_queued_once_and_pushes_do_not_hold_up_pulls() {
+    fn each_object_is_queued_once_and_apart_from_the_other_direction() {
         let mut queue = AwaitedQueue::default();
         for (direction, name) in [(Direction::Push, "a"), (Direction::Pull, "c"), (Direction::Pull, "b")].repeat(2) {
             queue.push(direction, &HObject { oid: name.into(), ..HObject::default() });
         }
-        let pulls = std::iter::from_fn(|| queue.pop(|direction| direction == Direction::Pull));
+        let pulls = std::iter::from_fn(|| queue.pop(Direction::Pull));
         assert_eq!(pulls.map(|soid| soid.oid.to_string()).collect::<Vec<_>>(), ["c", "b"]);
     }
 }

@@ -583,6 +583,7 @@ impl Primary {
     /// The object has to be recovered first, before those that no client waits for.
     fn wait_for_object(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: HObject) {
         self.unlock(pg, &mut op);
+        op.prefetched.clear();
         let hold_back = env.cfg.backoff_on_degraded || env.cfg.backoff_on_unfound && self.missing_loc.is_unfound(&soid);
         // Clients look up blocked ops by the head of the object, whichever clone an op needs: a backoff for a clone
         // would never be lifted.
@@ -689,7 +690,6 @@ impl Primary {
     /// client gets EIO (Ceph: `rep_repair_primary_object`).
     pub(crate) fn damaged(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: &HObject, why: String) {
         env.cluster_log(Level::Error, format!("{} {soid}: {why}", pg.id.pgid));
-        op.prefetched.clear();
         if !self.repair_own_copy(pg, env, soid) {
             self.scrub_after_read_error(pg, env);
             self.unlock(pg, &mut op);

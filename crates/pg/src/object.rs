@@ -115,8 +115,9 @@ pub struct ObjectContexts {
     limit: usize,
     /// The memory of those that were added since idle ones were last dropped, …
     added_bytes: usize,
-    /// … and how many were in use then.
+    /// … how many were in use then, and how many of these were clones.
     in_use: usize,
+    clones_in_use: usize,
 }
 
 impl ObjectContexts {
@@ -199,6 +200,10 @@ impl ObjectContexts {
         if free && slot.context.is_none() {
             self.slots.remove(soid);
         }
+        // If only one object is used, its clones are in use whenever there is a need for room.
+        if free && self.clones_in_use > self.limit {
+            self.drop_idle();
+        }
         free
     }
 
@@ -222,18 +227,22 @@ impl ObjectContexts {
         self.slots.clear();
     }
 
-    /// Drops all idle contexts at once, so that it does not depend on the map's order, and seldom enough to take constant
-    /// time for each that was added.
+    /// Seldom enough to take constant time for each context that was added.
     fn make_room(&mut self) {
-        if self.added_bytes < self.limit.max(self.in_use) * CONTEXT_BYTES {
-            return;
+        if self.added_bytes >= self.limit.max(self.in_use) * CONTEXT_BYTES {
+            self.drop_idle();
         }
+    }
+
+    /// All of them at once, so that it does not depend on the map's order.
+    fn drop_idle(&mut self) {
         let rest = self.slots.drain().filter(|(soid, slot)| slot.rw != RwState::Free || soid.is_snap());
         let (locked, mut clones): (Vec<_>, Vec<_>) = rest.partition(|(_, slot)| slot.rw != RwState::Free);
         self.slots.shrink_to(self.limit);
         self.slots.extend(locked);
         // The store may not show the write yet that holds the lock of their head.
         clones.retain(|(clone, _)| self.is_locked(&clone.head()));
+        self.clones_in_use = clones.len();
         self.slots.extend(clones);
         (self.added_bytes, self.in_use) = (0, self.slots.len());
     }
@@ -303,6 +312,17 @@ mod tests {
             (0..1000).map(count_after).max()
         };
         assert_eq!([0, 100].map(most_kept), [Some(100), Some(5)]);
+    }
+
+    #[test]
+    fn the_clones_of_the_only_object_in_use_do_not_pile_up() {
+        let mut contexts = ObjectContexts { limit: 10, ..ObjectContexts::default() };
+        for snap in 1..1000 {
+            assert!(contexts.try_lock(&head(0), Lock::Write));
+            contexts.put(ObjectContext::absent(head(0).with_snap(snap)));
+            contexts.unlock(&head(0), Lock::Write);
+            assert!(contexts.count() <= 30);
+        }
     }
 
     #[test]

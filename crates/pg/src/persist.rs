@@ -165,6 +165,12 @@ pub fn write_with(dirty: Dirty, parts: Parts<'_>, mut encoded: Option<EncodedEnt
     }
 }
 
+/// Removes all keys. The info and the past intervals have to be written again in the same transaction.
+pub fn clear_metadata(id: SpgId, txn: &mut Transaction) {
+    let (coll, oid) = pgmeta(id);
+    txn.push(TxOp::OmapClear { coll, oid });
+}
+
 /// Marks the copy as being deleted, so that it does not look complete after a crash.
 pub fn mark_deleting(id: SpgId, txn: &mut Transaction) {
     let (coll, oid) = pgmeta(id);

@@ -174,6 +174,7 @@ impl Primary {
     pub fn next_wakeup(&self) -> Option<Duration> {
         [self.trim.next_wakeup(), self.scrub.next_wakeup(), self.resend.at, self.recovery_wakeup()]
             .into_iter()
+            .chain([self.recovery.awaited.next_wakeup()])
             .flatten()
             .min()
     }

@@ -15,7 +15,7 @@ use types::{EVersion, HObject, OsdId, PgShard, Version, osdmap_flag};
 
 use crate::awaited::{AwaitedQueue, Direction};
 use crate::copy::{OnCommit, PgCopy};
-use crate::env::{Env, PgConfig, PgOutput};
+use crate::env::{Env, PgOutput};
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::replica::Replica;
@@ -230,12 +230,10 @@ impl Recovery {
         self.slotted.remove(soid)
     }
 
-    /// The next object that clients wait for, unless enough are under way without a slot.
-    pub fn next_awaited(&mut self, cfg: &PgConfig) -> Option<HObject> {
-        self.awaited.pop(|direction| {
-            let alike = self.objects.iter().filter(|(_, work)| work.direction() == Some(direction));
-            alike.filter(|(soid, _)| !self.slotted.contains(soid)).count() < cfg.awaited_recoveries_of_pg()
-        })
+    /// The objects that are being pulled, or pushed, without a slot.
+    pub fn without_slot(&self, direction: Direction) -> impl Iterator<Item = &HObject> {
+        let alike = self.objects.iter().filter(move |(_, work)| work.direction() == Some(direction));
+        alike.map(|(soid, _)| soid).filter(|soid| !self.slotted.contains(soid))
     }
 
     /// The interval is over. Gives how many slots are free again.
@@ -463,8 +461,9 @@ impl Primary {
         if !self.recovery.landed(soid) {
             return;
         }
-        if !self.backfill.is_in_flight(soid) && self.clone_to_push_first(pg, env, soid).is_some() {
-            // Recovery returns to the head after the clone; a write that waits for it speeds up both.
+        let must_wait = self.clone_to_push_first(pg, env, soid).is_some() || self.push_must_wait(pg, env, soid);
+        if must_wait && !self.backfill.is_in_flight(soid) {
+            // Recovery returns to the object later; a write that waits for it speeds that up.
             self.give_up(pg, env, soid);
         } else {
             match self.start_pushes(pg, env, soid) {
@@ -475,6 +474,15 @@ impl Primary {
         }
         pg.requeue_for_object(soid);
         pg.lift_object_backoffs(env, soid);
+    }
+
+    /// Whether a head that was pulled for a client finds too many pushes under way.
+    fn push_must_wait(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+        let is_for_client = !self.recovery.slotted.contains(soid) && !self.scrub.repairs.is_repairing(soid);
+        is_for_client
+            && soid.is_head()
+            && !self.replicas_lacking(pg, soid).is_empty()
+            && !self.has_room_for(env, Direction::Push)
     }
 
     // --- pushes

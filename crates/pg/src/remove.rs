@@ -8,16 +8,18 @@ use std::time::Duration;
 
 use node::Now;
 use os::{Coll, ObjectRead, TxOp};
-use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgLogData};
+use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals};
 
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
-use crate::persist::{mark_deleting, write_epoch};
+use crate::persist::{clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
 use crate::replica;
 
 /// When to try again after objects could not be listed.
 const RETRY: Duration = Duration::from_secs(60);
+/// A batch ends after clones with this many snapshots in all, each of which has a key in the index.
+const BATCH_SNAPS_MAX: usize = 1000;
 
 #[derive(Debug)]
 pub(crate) struct Deleting {
@@ -45,8 +47,9 @@ impl Pg {
         pg.info.last_update = EVersion::ZERO;
         pg.info.last_complete = EVersion::ZERO;
         pg.info.log_tail = EVersion::ZERO;
-        pg.log.replace(PgLogData::default());
-        pg.missing.clear();
+        // At once instead of key by key: all PGs of a pool begin this in the same step.
+        (pg.log, pg.missing) = Default::default();
+        clear_metadata(pg.id, &mut pg.txn);
         pg.past = PastIntervals::default();
         pg.dirty.big = true;
         pg.write_metadata();
@@ -132,7 +135,7 @@ impl Deleting {
             false => Ok((Vec::new(), None)),
         };
         let (objects, next) = match batch {
-            Ok(found) => found,
+            Ok((objects, next)) => pg.with_few_snaps(env, objects, next),
             Err(e) => {
                 // Until all is gone, the copy must not count as removed.
                 self.not_before = Some(env.now.mono + RETRY);
@@ -159,5 +162,26 @@ impl Deleting {
                 }
             }
         }
+    }
+}
+
+impl PgCopy {
+    /// Shortens a batch whose clones have many snapshots. `next` is where the batch after it begins.
+    fn with_few_snaps(
+        &self,
+        env: &Env,
+        mut objects: Vec<GHObject>,
+        next: Option<GHObject>,
+    ) -> (Vec<GHObject>, Option<GHObject>) {
+        let mut snaps = 0;
+        let is_too_many = |oid: &GHObject| {
+            let before = snaps;
+            if oid.hobj.is_snap() && !oid.is_pgmeta() {
+                snaps += self.snap_map.current(env.store, &oid.hobj).map_or(0, |snaps| snaps.len());
+            }
+            before >= BATCH_SNAPS_MAX
+        };
+        let rest = objects.iter().position(is_too_many).and_then(|end| objects.drain(end..).next());
+        (objects, rest.or(next))
     }
 }

@@ -35,6 +35,8 @@ pub(crate) const AWAITED_PIECE_MIN: u64 = 128 << 10;
 
 /// About the least memory that an omap entry takes while it is sent.
 const OMAP_ENTRY_BYTES: u64 = 128;
+/// How many omap entries are read at first.
+const OMAP_FIRST_PAGE: usize = 8;
 
 /// The bits of a push's number that tell it from others; those above have the number of the sender's last write.
 pub(super) const COUNTER_BITS: u32 = 16;
@@ -233,30 +235,29 @@ impl PgCopy {
         after: &mut ObjectRecoveryProgress,
     ) -> Result<(), ReadError> {
         let max = env.cfg.recovery_max_omap_entries_per_chunk.min((max_bytes / OMAP_ENTRY_BYTES) as usize).max(1);
-        let coll = self.coll();
-        let from = after.omap_recovered_to.clone();
-        let mut pairs: Vec<(ByteStr, Bytes)> = Vec::new();
-        let mut from_key = None;
-        if !from.is_empty() {
-            pairs.extend(env.store.omap_values(coll, oid, std::slice::from_ref(&from))?);
-            from_key = Some(from.as_bytes());
-        }
-        let (rest, mut more) = env.store.omap_range(coll, oid, from_key, max + 1)?;
-        pairs.extend(rest);
-        let mut left = max_bytes;
-        for (key, value) in pairs {
-            let size = (key.len() + value.len()) as u64;
-            if entries.len() >= max || size > left && !entries.is_empty() {
-                // The first one that is not there yet.
-                after.omap_recovered_to = key;
-                more = true;
-                break;
+        let (coll, mut left) = (self.coll(), max_bytes);
+        let mut last = Some(after.omap_recovered_to.clone()).filter(|key| !key.is_empty());
+        let mut pairs: Vec<_> = env.store.omap_values(coll, oid, last.as_slice())?.into_iter().collect();
+        loop {
+            // No more than it has so far, because the values may be large.
+            let page = entries.len().clamp(OMAP_FIRST_PAGE, OMAP_FIRST_PAGE.max(max - entries.len()));
+            let (rest, more) = env.store.omap_range(coll, oid, last.as_ref().map(ByteStr::as_bytes), page)?;
+            last = rest.last().map(|(key, _)| key.clone());
+            for (key, value) in pairs.drain(..).chain(rest) {
+                let size = (key.len() + value.len()) as u64;
+                if entries.len() >= max || size > left && !entries.is_empty() {
+                    // The first one that is not there yet.
+                    after.omap_recovered_to = key;
+                    return Ok(());
+                }
+                left = left.saturating_sub(size);
+                entries.insert(key, value);
             }
-            left = left.saturating_sub(size);
-            entries.insert(key, value);
+            if !more {
+                after.omap_complete = true;
+                return Ok(());
+            }
         }
-        after.omap_complete = !more;
-        Ok(())
     }
 
     /// Sends a push, and gives its number, which the answer repeats.

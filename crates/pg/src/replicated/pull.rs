@@ -5,6 +5,7 @@ use messages::{MOSDPGPull, MOSDPGPush, ObjectRecoveryInfo, ObjectRecoveryProgres
 use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgShard};
 
 use super::piece::{Piece, PieceState, Transfer, has_sound_attrs, is_sane};
+use crate::awaited::Direction;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
 use crate::lost::revert_attrs;
@@ -52,6 +53,7 @@ impl Primary {
     /// Pieces of objects that we pull arrive.
     pub(crate) fn on_push(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: MOSDPGPush) {
         if !pg.is_stale(from, m.map_epoch) && self.is_active() {
+            self.recovery.awaited.note_progress(Direction::Pull, env.now.mono);
             for push in m.pushes {
                 self.pull_answered(pg, env, from, push);
             }

@@ -7,6 +7,7 @@ use sorted::SortedMap;
 use types::{HObject, IntervalSet, OsdId, PgShard};
 
 use super::piece::{COUNTER_BITS, Piece, PieceState, Transfer, is_sane};
+use crate::awaited::Direction;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::primary::Primary;
@@ -92,6 +93,7 @@ impl Primary {
         if pg.is_stale(from, m.map_epoch) || !self.is_active() {
             return;
         }
+        self.recovery.awaited.note_progress(Direction::Push, env.now.mono);
         for PushReplyOp { soid } in m.replies {
             let Some(transfer) = self.recovery.pushed_to(&soid, from) else { continue };
             // Otherwise it answers a push from before the transfer was restarted. Older versions do not give its number.

@@ -5,6 +5,7 @@
 
 mod caps;
 mod cluster;
+mod compare;
 mod memory;
 mod pg_num;
 mod query;

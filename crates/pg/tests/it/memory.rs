@@ -1,8 +1,10 @@
-//! What a PG holds in memory stays bounded under loads with many snapshots or many waiting clients.
+//! What a PG holds in memory, or does in one step, stays bounded with many snapshots or many waiting clients.
 
-use types::osdmap_flag;
+use std::time::Duration;
 
-use crate::cluster::{Cluster, put};
+use types::{OsdId, osdmap_flag};
+
+use crate::cluster::{Cluster, POOL, get, put};
 
 fn settled(osds: i32) -> Cluster {
     let mut c = Cluster::new(osds, osds as u8, 1);
@@ -13,6 +15,29 @@ fn settled(osds: i32) -> Cluster {
 fn write(c: &mut Cluster, name: &str) {
     c.send_op(c.leader(), name, put("x"));
     c.settle();
+}
+
+fn names(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|n| format!("{prefix}{n}")).collect()
+}
+
+/// Three OSDs that recover only what clients wait for, seven objects at a time.
+fn without_recovery() -> Cluster {
+    let mut c = settled(3);
+    c.cfg.pgs = 100;
+    c.next_map(|inc, map| inc.set_flags(map, osdmap_flag::NORECOVER, true));
+    c
+}
+
+/// Writes objects of one byte while these OSDs are down.
+fn write_without(c: &mut Cluster, osds: &[OsdId], names: &[String]) {
+    osds.iter().for_each(|osd| c.kill(*osd));
+    c.mark_dead(osds);
+    c.settle();
+    names.iter().for_each(|name| write(c, name));
+    c.start(osds);
+    c.settle();
+    c.pushed = 0;
 }
 
 #[test]
@@ -31,25 +56,53 @@ fn the_snapshots_of_a_new_clone_count_for_flow_control_and_do_not_stay_in_the_lo
 }
 
 #[test]
-fn only_so_many_objects_that_clients_wait_for_are_recovered_at_once() {
-    let mut c = settled(2);
-    c.cfg.pgs = 100;
-    c.next_map(|inc, map| inc.set_flags(map, osdmap_flag::NORECOVER, true));
-    let (primary, names) = (c.leader(), (0..50).map(|n| format!("o{n}")).collect::<Vec<_>>());
-    let replica = 1 - primary;
-    c.kill(replica);
-    c.mark_dead(&[replica]);
+fn a_deletion_removes_few_keys_at_a_time_however_long_the_log_is_and_however_many_snapshots_clones_have() {
+    let mut c = settled(1);
+    names("o", 10).iter().for_each(|name| write(&mut c, name));
+    (0..500).for_each(|_| _ = c.make_snap());
     c.settle();
-    names.iter().for_each(|name| write(&mut c, name));
-    c.start(&[replica]);
+    names("o", 10).iter().cycle().take(1200).for_each(|name| write(&mut c, name));
+    c.next_map(|inc, _| _ = inc.old_pools.insert(POOL));
     c.settle();
-    c.pushed = 0;
+    assert!(c.pg(0).is_none() && c.most_keys_removed < 1100, "{}", c.most_keys_removed);
+}
+
+#[test]
+fn only_so_many_objects_that_clients_wait_for_are_pushed_at_once() {
+    let (mut c, names) = (without_recovery(), names("o", 50));
+    let replica = (c.leader() + 1) % 3;
+    write_without(&mut c, &[replica], &names);
     c.hold.insert(("MOSDPGPush".to_owned(), replica));
-    let tids: Vec<u64> = names.iter().map(|name| c.send_op(primary, name, put("y"))).collect();
+    let tids: Vec<u64> = names.iter().map(|name| c.send_op(c.leader(), name, put("y"))).collect();
     c.settle();
-    assert_eq!(c.pushed, 7, "one byte for each object");
-    c.hold.clear();
+    assert_eq!(c.pushed, 7);
     c.unhold();
     c.settle();
     assert!(tids.into_iter().all(|tid| c.take_reply(tid).unwrap().starts_with("ok")));
+}
+
+#[test]
+fn objects_that_were_pulled_for_reads_are_not_all_pushed_at_once() {
+    let (mut c, names) = (without_recovery(), names("o", 50));
+    let (primary, replica) = (c.leader(), (c.leader() + 1) % 3);
+    write_without(&mut c, &[primary, replica], &names);
+    c.hold.insert(("MOSDPGPush".to_owned(), replica));
+    let tids: Vec<u64> = names.iter().map(|name| c.send_op(primary, name, get())).collect();
+    c.settle();
+    assert!(tids.into_iter().all(|tid| c.take_reply(tid).unwrap() == "\"x\""));
+    assert_eq!(c.pushed, 50 + 7);
+}
+
+#[test]
+fn a_replica_that_takes_no_pushes_holds_up_others_only_for_a_moment() {
+    let mut c = without_recovery();
+    let [stuck, other] = [1, 2].map(|n| (c.leader() + n) % 3);
+    write_without(&mut c, &[stuck], &names("stuck", 10));
+    write_without(&mut c, &[other], &names("other", 1));
+    c.hold.insert(("MOSDPGPush".to_owned(), stuck));
+    names("stuck", 10).iter().for_each(|name| write(&mut c, name));
+    let tid = c.send_op(c.leader(), "other0", put("y"));
+    c.tick(Duration::from_secs(2));
+    c.settle();
+    assert!(c.take_reply(tid).unwrap().starts_with("ok"));
 }

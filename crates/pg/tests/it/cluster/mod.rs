@@ -114,6 +114,8 @@ pub struct Cluster {
     pub pushed: usize,
     /// What flow control counts for the ops that the last call has left unanswered.
     pub client_bytes: u64,
+    /// The most omap keys that one operation of a transaction has removed.
+    pub most_keys_removed: usize,
     /// Flags of the ops that clients send.
     pub op_flags: u32,
     /// The namespace and the locator of clients' objects.
@@ -176,6 +178,7 @@ impl Cluster {
             asked: BTreeMap::new(),
             copied: Vec::new(),
             pushed: 0,
+            most_keys_removed: 0,
             client_bytes: 0,
             op_flags: 0,
             namespace: String::new(),
@@ -330,6 +333,11 @@ impl Cluster {
                 PgOutput::DiskFails { why } => self.log.push(format!("osd.{osd} leaves: {why}")),
                 PgOutput::ShareMap { has, .. } => self.outdated.push(has),
                 PgOutput::Submit { token, txn } => {
+                    for op in &txn.ops {
+                        if let os::TxOp::OmapRm { keys, .. } = op {
+                            self.most_keys_removed = self.most_keys_removed.max(keys.len());
+                        }
+                    }
                     host.live.apply(&txn).unwrap_or_else(|e| panic!("osd.{osd} {e}: {txn:?}"));
                     host.unsynced.push_back((token, txn));
                 }
