@@ -57,8 +57,7 @@ impl PgCopy {
     /// The newest write up to which this copy lacks nothing.
     pub(crate) fn complete_to(&self) -> EVersion {
         let Some(first) = self.missing.oldest_need() else { return self.info.last_update };
-        let before = self.log.entries().rev().map(|e| e.version).find(|v| *v < first);
-        before.unwrap_or(self.log.tail.min(first))
+        self.log.last_before(first).map_or(self.log.tail.min(first), |e| e.version)
     }
 }
 
@@ -124,6 +123,7 @@ impl Primary {
     fn activate_replica(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
         let Some(info) = self.peers.info.get_mut(&osd) else { return };
         let missing = self.peers.missing.entry(osd).or_default();
+        missing.set_remote();
         let is_target = self.backfill_targets.contains(&osd);
         let with_past = info.dne();
         // It may be a backfill target because the authoritative log does not reach it, even if ours does, or because it

@@ -25,6 +25,7 @@ use crate::injected_bugs::{self, Bug};
 use crate::lease::Readable;
 use crate::log::{PgLog, Recorded};
 use crate::missing;
+use crate::missing_loc::MissingLoc;
 use crate::object::Lock;
 use crate::op_queue::OpQueue;
 use crate::ops::{self, Access, Blocked, Copied, Executed, OpEnv, Prefetched, WriteSet};
@@ -264,7 +265,7 @@ impl Waiting {
 struct Unreadable<'a> {
     missing: &'a missing::Missing,
     /// What other members lack, if that is known here.
-    loc: Option<&'a missing::MissingLoc>,
+    loc: Option<&'a MissingLoc>,
     /// `None` if no other copy could have what is gone here.
     log: Option<&'a PgLog>,
     scrub: Option<&'a Scrub>,

@@ -48,6 +48,7 @@ mod maps;
 mod merge_log;
 mod merge_pg;
 mod missing;
+mod missing_loc;
 pub mod object;
 mod op_counts;
 mod op_queue;

@@ -84,6 +84,11 @@ impl PgLog {
         self.entries.range(at..self.entries.len())
     }
 
+    /// The newest entry earlier than `v`.
+    pub fn last_before(&self, v: EVersion) -> Option<&LogEntry> {
+        self.entries.partition_point(|e| e.version < v).checked_sub(1).map(|at| &self.entries[at])
+    }
+
     pub fn find(&self, v: EVersion) -> Option<&LogEntry> {
         // Versions count up by one but for gaps that errors and divergence leave. Counting from the newest entry avoids
         // a cache miss.

@@ -1,12 +1,10 @@
-//! Which objects a copy of the PG lacks, and who has them.
+//! Which objects a copy of the PG lacks.
 //!
-//! An object is *missing* on a copy if the copy's log names a version that its store does not have. It is *unfound* if
-//! no copy that we know of has the version that is needed.
+//! An object is *missing* on a copy if the copy's log names a version that its store does not have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sorted::SortedSet;
-use types::{EVersion, HObject, LogEntry, MissingItem, OsdId, PgInfo, PgMissing};
+use types::{EVersion, HObject, LogEntry, MissingItem, PgMissing};
 
 /// The missing set of one copy, and which parts of it have to be stored. It includes deletes that were not carried out
 /// (`may_include_deletes`, as in all clusters since luminous).
@@ -14,11 +12,13 @@ use types::{EVersion, HObject, LogEntry, MissingItem, OsdId, PgInfo, PgMissing};
 pub struct Missing {
     set: PgMissing,
     changed: BTreeSet<HObject>,
+    /// It is another OSD's, so its changes are never stored.
+    is_remote: bool,
 }
 
 impl From<PgMissing> for Missing {
     fn from(set: PgMissing) -> Self {
-        Self { set, changed: BTreeSet::new() }
+        Self { set, ..Self::default() }
     }
 }
 
@@ -72,24 +72,24 @@ impl Missing {
 
     /// Adds what a log entry changed and this copy's store does not have.
     pub fn add_next_event(&mut self, e: &LogEntry) {
-        self.changed.insert(e.soid.clone());
+        self.note_change(&e.soid);
         self.set.add_next_event(e);
     }
 
     pub fn add(&mut self, soid: &HObject, need: EVersion, have: EVersion, is_delete: bool) {
-        self.changed.insert(soid.clone());
+        self.note_change(soid);
         self.set.add(soid, need, have, is_delete);
     }
 
     /// Changes the version that is needed; what is held stays.
     pub fn revise_need(&mut self, soid: &HObject, need: EVersion, is_delete: bool) {
-        self.changed.insert(soid.clone());
+        self.note_change(soid);
         self.set.revise_need(soid, need, is_delete);
     }
 
     pub fn revise_have(&mut self, soid: &HObject, have: EVersion) {
         if self.contains(soid) {
-            self.changed.insert(soid.clone());
+            self.note_change(soid);
             self.set.revise_have(soid, have);
         }
     }
@@ -97,7 +97,7 @@ impl Missing {
     /// The object is no longer missing.
     pub fn remove(&mut self, soid: &HObject) {
         if self.contains(soid) {
-            self.changed.insert(soid.clone());
+            self.note_change(soid);
             self.set.remove(soid);
         }
     }
@@ -118,13 +118,24 @@ impl Missing {
         let theirs: Vec<_> = self.iter().filter(|(o, _)| belongs(o)).map(|(o, i)| (o.clone(), i.clone())).collect();
         theirs.iter().for_each(|(o, _)| self.remove(o));
         let changed = theirs.iter().map(|(o, _)| o.clone()).collect();
-        Self { set: theirs.into_iter().collect(), changed }
+        Self { set: theirs.into_iter().collect(), changed, is_remote: self.is_remote }
     }
 
     /// The copy got version `v`.
     pub fn got(&mut self, soid: &HObject, v: EVersion) {
         if self.get(soid).is_some_and(|i| i.need <= v) {
             self.remove(soid);
+        }
+    }
+
+    /// From now on, changes are not remembered.
+    pub fn set_remote(&mut self) {
+        (self.changed, self.is_remote) = (BTreeSet::new(), true);
+    }
+
+    fn note_change(&mut self, soid: &HObject) {
+        if !self.is_remote {
+            self.changed.insert(soid.clone());
         }
     }
 
@@ -147,99 +158,16 @@ impl Missing {
     }
 }
 
-/// Where the objects are that some copy in the acting set lacks (Ceph: `MissingLoc`). Kept by the
-/// primary while the PG is active.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct MissingLoc {
-    needs: BTreeMap<HObject, MissingItem>,
-    locations: BTreeMap<HObject, SortedSet<OsdId>>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl MissingLoc {
-    pub fn clear(&mut self) {
-        *self = Self::default();
-    }
-
-    /// Adds what one member of the acting set lacks.
-    pub fn add_active_missing(&mut self, missing: &Missing) {
-        for (soid, item) in missing.iter() {
-            let known = self.needs.entry(soid.clone()).or_insert_with(|| item.clone());
-            if item.need > known.need {
-                *known = item.clone();
-            }
-        }
-    }
-
-    /// Adds a copy as a source for the objects that it has. Whether there was any new one.
-    pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing) -> bool {
-        let mut found = false;
-        for (soid, item) in &self.needs {
-            // It must have reached the version, and have the object (Ceph: add_source_info).
-            let holds = info.last_update >= item.need && *soid <= info.last_backfill && !missing.contains(soid);
-            if holds && !item.is_delete {
-                found |= self.locations.entry(soid.clone()).or_default().insert(osd);
-            }
-        }
-        found
-    }
-
-    /// A copy went away.
-    pub fn remove_source(&mut self, gone: impl Fn(OsdId) -> bool) {
-        for osds in self.locations.values_mut() {
-            osds.retain(|o| !gone(*o));
-        }
-        self.locations.retain(|_, osds| !osds.is_empty());
-    }
-
-    /// A copy got the object.
-    pub fn add_location(&mut self, soid: &HObject, osd: OsdId) {
-        if self.needs.contains_key(soid) {
-            self.locations.entry(soid.clone()).or_default().insert(osd);
-        }
-    }
-
-    /// A copy turned out not to hold the object.
-    pub fn remove_location(&mut self, soid: &HObject, osd: OsdId) {
-        if let Some(osds) = self.locations.get_mut(soid) {
-            osds.remove(&osd);
-            if osds.is_empty() {
-                self.locations.remove(soid);
-            }
-        }
-    }
-
-    /// No copy in the acting set lacks it any longer.
-    pub fn recovered(&mut self, soid: &HObject) {
-        self.needs.remove(soid);
-        self.locations.remove(soid);
-    }
-
-    /// Another version of the object is needed.
-    pub fn need(&mut self, soid: &HObject, item: MissingItem) {
-        self.needs.insert(soid.clone(), item);
-    }
-
-    pub fn needs(&self, soid: &HObject) -> Option<&MissingItem> {
-        self.needs.get(soid)
-    }
-
-    pub fn all(&self) -> impl Iterator<Item = (&HObject, &MissingItem)> {
-        self.needs.iter()
-    }
-
-    pub fn locations(&self, soid: &HObject) -> impl Iterator<Item = OsdId> {
-        self.locations.get(soid).into_iter().flatten().copied()
-    }
-
-    pub fn is_unfound(&self, soid: &HObject) -> bool {
-        self.needs.get(soid).is_some_and(|i| !i.is_delete) && !self.locations.contains_key(soid)
-    }
-
-    pub fn unfound(&self) -> impl Iterator<Item = &HObject> {
-        self.needs.iter().filter(|(o, i)| !i.is_delete && !self.locations.contains_key(*o)).map(|(o, _)| o)
-    }
-
-    pub fn num_unfound(&self) -> usize {
-        self.unfound().count()
+    #[test]
+    fn nothing_remains_of_the_objects_that_another_osd_has_got() {
+        let (mut missing, soid, version) = (Missing::default(), HObject::default(), EVersion::new(1, 1));
+        missing.set_remote();
+        missing.add(&soid, version, EVersion::ZERO, false);
+        missing.got(&soid, version);
+        assert!(missing.is_empty() && !missing.has_changes());
     }
 }

@@ -8,7 +8,7 @@ use types::{HObject, UTime, pg_state};
 use crate::backfill::Interval;
 use crate::copy::PgCopy;
 use crate::env::Env;
-use crate::missing::MissingLoc;
+use crate::missing_loc::MissingLoc;
 use crate::peering::{Peering, Step};
 use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};

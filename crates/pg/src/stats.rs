@@ -259,18 +259,13 @@ impl Primary {
     /// During log-based recovery the locations of each object are known (Ceph: `get_missing_by_count`).
     fn missing_by_count(&self, up: &SortedSet<OsdId>) -> (i64, i64) {
         let (mut degraded, mut misplaced) = (0, 0);
-        for (soid, _) in self.missing_loc.all() {
-            let (mut in_place, mut elsewhere) = (0, 0);
-            for osd in self.missing_loc.locations(soid) {
-                *(if up.contains(&osd) { &mut in_place } else { &mut elsewhere }) += 1;
-            }
-            if in_place + elsewhere > 0 {
-                let lacking = (up.len() as i64 - in_place).max(0);
-                misplaced += lacking.min(elsewhere);
-                degraded += (lacking - elsewhere).max(0);
-            }
+        for (osds, objects) in self.missing_loc.by_locations().filter(|(osds, _)| !osds.is_empty()) {
+            let in_place = osds.iter().filter(|osd| up.contains(osd)).count();
+            let (lacking, elsewhere) = (up.len() - in_place, osds.len() - in_place);
+            misplaced += objects * lacking.min(elsewhere);
+            degraded += objects * lacking.saturating_sub(elsewhere);
         }
-        (degraded, misplaced)
+        (degraded as i64, misplaced as i64)
     }
 
     /// Members that lack nothing, and the number of objects by location. Reported only while there is something to
@@ -287,17 +282,12 @@ impl Primary {
         let whole = |o: &OsdId| self.peers.info.get(o).is_none_or(|i| !i.is_incomplete());
         let others = self.peers.missing.iter().filter(|(o, m)| **o != pg.whoami && m.is_empty() && whole(o));
         complete.extend(others.map(|(o, _)| PgShard::from(*o)));
-        let mut locations: SortedMap<SortedSet<PgShard>, i32> = SortedMap::new();
-        let mut elsewhere = 0;
-        for (soid, _) in self.missing_loc.all() {
-            elsewhere += 1;
-            let at = self.missing_loc.locations(soid).map(PgShard::from).collect();
-            *locations.entry(at).or_default() += 1;
-        }
-        let rest = pg.info.stats.stats.sum.num_objects - elsewhere;
+        let shards = |osds: &SortedSet<OsdId>| osds.iter().copied().map(PgShard::from).collect();
+        let mut locations: SortedMap<SortedSet<PgShard>, i32> =
+            self.missing_loc.by_locations().map(|(osds, objects)| (shards(osds), objects as i32)).collect();
+        let rest = pg.info.stats.stats.sum.num_objects - self.missing_loc.all().len() as i64;
         if rest > 0 {
-            let all = pg.actingset().into_iter().map(PgShard::from).collect();
-            *locations.entry(all).or_default() += rest as i32;
+            *locations.entry(shards(&pg.actingset())).or_default() += rest as i32;
         }
         (complete, locations)
     }

@@ -1,0 +1,189 @@
+//! Where the objects are that some copy in the acting set lacks (Ceph: `MissingLoc`). The primary keeps this while the PG is
+//! active.
+//!
+//! An object is *unfound* if no copy that we know of has the version that is needed.
+//!
+//! Invariant: the counts are those of the objects. Each report to the manager needs them, up to twenty times a second, and an
+//! OSD may have hundreds of thousands of these objects.
+
+use std::collections::BTreeMap;
+
+use sorted::{SortedMap, SortedSet};
+use types::{HObject, MissingItem, OsdId, PgInfo};
+
+use crate::missing::Missing;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct MissingLoc {
+    objects: BTreeMap<HObject, Needed>,
+    counts: Counts,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Needed {
+    item: MissingItem,
+    locations: SortedSet<OsdId>,
+}
+
+impl Needed {
+    fn is_unfound(&self) -> bool {
+        !self.item.is_delete && self.locations.is_empty()
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Counts {
+    /// None of them is 0.
+    by_locations: SortedMap<SortedSet<OsdId>, usize>,
+    unfound: usize,
+}
+
+impl Counts {
+    fn add(&mut self, object: &Needed) {
+        self.unfound += usize::from(object.is_unfound());
+        match self.by_locations.get_mut(&object.locations) {
+            Some(count) => *count += 1,
+            None => _ = self.by_locations.insert(object.locations.clone(), 1),
+        }
+    }
+
+    fn remove(&mut self, object: &Needed) {
+        self.unfound -= usize::from(object.is_unfound());
+        match self.by_locations.get_mut(&object.locations) {
+            Some(count @ 2..) => *count -= 1,
+            _ => _ = self.by_locations.remove(&object.locations),
+        }
+    }
+
+    /// Changes an object that is counted.
+    fn change<R>(&mut self, object: &mut Needed, change: impl FnOnce(&mut Needed) -> R) -> R {
+        self.remove(object);
+        let result = change(object);
+        self.add(object);
+        result
+    }
+}
+
+impl MissingLoc {
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Adds what one member of the acting set lacks.
+    pub fn add_active_missing(&mut self, missing: &Missing) {
+        for (soid, item) in missing.iter() {
+            if self.needs(soid).is_none_or(|known| item.need > known.need) {
+                self.need(soid, item.clone());
+            }
+        }
+    }
+
+    /// Adds a copy as a source for the objects that it has. Whether there was any new one.
+    pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing) -> bool {
+        let mut found = false;
+        for (soid, object) in &mut self.objects {
+            // It must have reached the version, and have the object (Ceph: add_source_info).
+            let holds = info.last_update >= object.item.need && *soid <= info.last_backfill && !missing.contains(soid);
+            if holds && !object.item.is_delete {
+                found |= self.counts.change(object, |object| object.locations.insert(osd));
+            }
+        }
+        found
+    }
+
+    /// A copy went away.
+    pub fn remove_source(&mut self, gone: impl Fn(OsdId) -> bool) {
+        if self.counts.by_locations.keys().flatten().any(|osd| gone(*osd)) {
+            for object in self.objects.values_mut() {
+                self.counts.change(object, |object| object.locations.retain(|osd| !gone(*osd)));
+            }
+        }
+    }
+
+    /// A copy got the object.
+    pub fn add_location(&mut self, soid: &HObject, osd: OsdId) {
+        if let Some(object) = self.objects.get_mut(soid) {
+            self.counts.change(object, |object| object.locations.insert(osd));
+        }
+    }
+
+    /// A copy turned out not to hold the object.
+    pub fn remove_location(&mut self, soid: &HObject, osd: OsdId) {
+        if let Some(object) = self.objects.get_mut(soid) {
+            self.counts.change(object, |object| object.locations.remove(&osd));
+        }
+    }
+
+    /// No copy in the acting set lacks it any longer.
+    pub fn recovered(&mut self, soid: &HObject) {
+        if let Some(object) = self.objects.remove(soid) {
+            self.counts.remove(&object);
+        }
+    }
+
+    /// This version of the object is needed.
+    pub fn need(&mut self, soid: &HObject, item: MissingItem) {
+        let object = self.objects.entry(soid.clone()).and_modify(|known| self.counts.remove(known)).or_default();
+        object.item = item;
+        self.counts.add(object);
+    }
+
+    pub fn needs(&self, soid: &HObject) -> Option<&MissingItem> {
+        self.objects.get(soid).map(|object| &object.item)
+    }
+
+    pub fn all(&self) -> impl ExactSizeIterator<Item = (&HObject, &MissingItem)> {
+        self.objects.iter().map(|(soid, object)| (soid, &object.item))
+    }
+
+    pub fn locations(&self, soid: &HObject) -> impl Iterator<Item = OsdId> {
+        self.objects.get(soid).into_iter().flat_map(|object| &object.locations).copied()
+    }
+
+    /// How many objects are on each set of OSDs.
+    pub fn by_locations(&self) -> impl Iterator<Item = (&SortedSet<OsdId>, usize)> {
+        self.counts.by_locations.iter().map(|(osds, count)| (osds, *count))
+    }
+
+    pub fn is_unfound(&self, soid: &HObject) -> bool {
+        self.objects.get(soid).is_some_and(Needed::is_unfound)
+    }
+
+    pub fn unfound(&self) -> impl Iterator<Item = &HObject> {
+        let unfound = self.objects.iter().filter(|(_, object)| object.is_unfound());
+        unfound.map(|(soid, _)| soid).take(self.counts.unfound)
+    }
+
+    pub fn num_unfound(&self) -> usize {
+        self.counts.unfound
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_are_those_of_the_objects_after_any_change() {
+        let (mut loc, mut state) = (MissingLoc::default(), 1_u64);
+        let mut random = |below: u64| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 33) % below
+        };
+        let info = PgInfo { last_backfill: HObject::max(), ..PgInfo::default() };
+        for _ in 0..5000 {
+            let (soid, osd) = (HObject { hash: random(8) as u32, ..HObject::default() }, random(3) as OsdId);
+            match random(9) {
+                0..3 => loc.need(&soid, MissingItem { is_delete: random(4) == 0, ..MissingItem::default() }),
+                3 => loc.recovered(&soid),
+                4 | 5 => loc.add_location(&soid, osd),
+                6 => loc.remove_location(&soid, osd),
+                7 => _ = loc.add_source(osd, &info, &Missing::default()),
+                _ => loc.remove_source(|gone| gone == osd),
+            }
+            let mut counted = Counts::default();
+            loc.objects.values().for_each(|object| counted.add(object));
+            assert_eq!(loc.counts, counted);
+        }
+    }
+}
