@@ -2,7 +2,8 @@
 //!
 //! Unlike in Ceph, only so many are under way at once, because each takes memory here and on the other members. The rest
 //! follow in the order in which they were asked for. Pulls and pushes are counted apart, so that a replica that takes
-//! nothing does not hold up reads. Transfers that stall, as on a full disk, stop counting: others may well succeed.
+//! nothing does not hold up reads. Transfers that stall, as on a full disk, stop counting: others may well succeed, and
+//! that matters more than memory.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -101,7 +102,12 @@ impl Primary {
                 && let Some(soid) = self.recovery.awaited.pop(direction)
             {
                 self.recovery.awaited.note_progress(direction, env.now.mono);
-                self.recover_now(pg, env, &soid);
+                if direction == Direction::Push || pg.missing.contains(&pg.head_first(&soid)) {
+                    self.recover_now(pg, env, &soid);
+                } else if pg.is_awaited(&soid) {
+                    // It was pulled meanwhile.
+                    self.recovery.awaited.push(Direction::Push, &soid);
+                }
             }
         }
     }

@@ -109,7 +109,9 @@ impl Missing {
 
     /// Empties the set.
     pub fn clear(&mut self) {
-        self.changed.extend(self.set.items().keys().cloned());
+        if !self.is_remote {
+            self.changed.extend(self.set.items().keys().cloned());
+        }
         self.set = PgMissing::default();
     }
 
@@ -168,6 +170,8 @@ mod tests {
         missing.set_remote();
         missing.add(&soid, version, EVersion::ZERO, false);
         missing.got(&soid, version);
+        missing.add(&soid, version, EVersion::ZERO, false);
+        missing.clear();
         assert!(missing.is_empty() && !missing.has_changes());
     }
 }

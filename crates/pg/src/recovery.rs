@@ -467,7 +467,7 @@ impl Primary {
             self.give_up(pg, env, soid);
         } else {
             match self.start_pushes(pg, env, soid) {
-                Pushes::Started => (),
+                Pushes::Started => self.recovery.awaited.note_progress(Direction::Push, env.now.mono),
                 Pushes::NotNeeded => self.object_recovered(pg, env, soid),
                 Pushes::Unreadable => self.source_failed(pg, env, soid),
             }
@@ -476,11 +476,11 @@ impl Primary {
         pg.lift_object_backoffs(env, soid);
     }
 
-    /// Whether a head that was pulled for a client finds too many pushes under way.
+    /// Whether an object that was pulled for a client finds too many pushes under way. A clone must not wait if its head follows.
     fn push_must_wait(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
         let is_for_client = !self.recovery.slotted.contains(soid) && !self.scrub.repairs.is_repairing(soid);
         is_for_client
-            && soid.is_head()
+            && (soid.is_head() || !pg.is_awaited(&soid.head()))
             && !self.replicas_lacking(pg, soid).is_empty()
             && !self.has_room_for(env, Direction::Push)
     }

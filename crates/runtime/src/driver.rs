@@ -248,7 +248,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.take_reads();
         self.serve_timers();
         let (mut rounds, until) = (0, self.mono + CONTINUE_TIME_MAX);
-        while rounds < CONTINUE_MAX && self.mono < until && self.shell.node().runnable() {
+        while rounds < CONTINUE_MAX && self.shell.node().runnable() && (rounds == 0 || self.started.elapsed() < until) {
             self.handle(Input::Continue);
             self.settle();
             rounds += 1;

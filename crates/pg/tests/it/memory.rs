@@ -87,7 +87,7 @@ fn objects_that_were_pulled_for_reads_are_not_all_pushed_at_once() {
     let (primary, replica) = (c.leader(), (c.leader() + 1) % 3);
     write_without(&mut c, &[primary, replica], &names);
     c.hold.insert(("MOSDPGPush".to_owned(), replica));
-    let tids: Vec<u64> = names.iter().map(|name| c.send_op(primary, name, get())).collect();
+    let tids: Vec<u64> = names.iter().flat_map(|name| [name; 2]).map(|name| c.send_op(primary, name, get())).collect();
     c.settle();
     assert!(tids.into_iter().all(|tid| c.take_reply(tid).unwrap() == "\"x\""));
     assert_eq!(c.pushed, 50 + 7);
