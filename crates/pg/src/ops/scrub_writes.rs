@@ -7,6 +7,7 @@ use types::{HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, 
 
 use super::exec::{OI_NAME, SS_NAME};
 use super::{OpEnv, WriteSet};
+use crate::object::ObjectContext;
 use crate::scrub::ChosenCopy;
 
 /// Records the digests of an object whose copies are all alike. `None` if the object no longer exists. The caller holds
@@ -50,6 +51,8 @@ pub fn record_chosen(env: &mut OpEnv, soid: &HObject, chosen: &ChosenCopy) -> Re
         }
     });
     let mut ws = written?;
+    // A copy that took no part in the repair has other data than the chosen one, wherever that may be.
+    ws.iter_mut().flat_map(|ws| &mut ws.log).for_each(|entry| entry.clean_regions.mark_fully_dirty());
     // The size of a clone in the PG's statistics depends on the snapset, not on its info.
     if let Some(ws) = ws.as_mut().filter(|_| soid.is_head()) {
         ws.stats.num_bytes = grown;
@@ -134,4 +137,27 @@ pub fn clear_overlaps(env: &mut OpEnv, head: &HObject, since: SnapId) -> Result<
     let Some(mut ws) = record_snapset(env, head, set)? else { return Ok(None) };
     ws.stats.num_bytes = unshared.cast_signed();
     Ok(Some(ws))
+}
+
+/// Gives a head the snapset of the copy that an operator chose, without the overlap with its newest clone. `None` if that is
+/// empty already. The caller holds the lock.
+///
+/// The head gets no new version: if the OSD of the chosen copy missed that, recovery would replace it with another one.
+pub fn unshare_head(env: &mut OpEnv, head: &HObject, mut set: SnapSet) -> Option<Box<WriteSet>> {
+    let overlap = set.clone_overlap.get_mut(set.clones.last()?).filter(|overlap| !overlap.is_empty())?;
+    let stats = ObjectStatSum { num_bytes: std::mem::take(overlap).size().cast_signed(), ..ObjectStatSum::default() };
+    let (store, coll) = (env.store, env.coll());
+    let attrs = [(SS_NAME.clone(), to_bytes(&set, features::ALL))].into();
+    let txn = Transaction { ops: vec![TxOp::SetAttrs { coll, oid: head.clone().into(), attrs }] };
+    let context = env.contexts.load(store, coll, head).ok().filter(|context| context.obs.exists).cloned();
+    let contexts = context.map(|context| ObjectContext { ssc: set, ..context }).into_iter().collect();
+    // The only kind of entry that makes nothing missing.
+    let entry = LogEntry {
+        op: LogOp::Error,
+        soid: head.clone(),
+        version: env.next_version,
+        mod_desc: ObjectModDesc::unrollbackable(),
+        ..LogEntry::default()
+    };
+    Some(Box::new(WriteSet { txn, log: vec![entry], contexts, stats, reply: None, effects: None }))
 }

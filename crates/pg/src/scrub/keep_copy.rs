@@ -12,6 +12,7 @@ use super::repairs::{ChosenCopy, Repair};
 use super::verdict::Verdict;
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::object::SS_ATTR;
 use crate::pg::Pg;
 use crate::primary::Primary;
 
@@ -86,6 +87,7 @@ fn chosen_repair(f: &Finding, osd: OsdId, whoami: OsdId) -> Option<Repair> {
     let chosen = Some(ChosenCopy { version, size, data: data_digest, omap: omap_digest });
     let mut repair = Repair::of(&finding, whoami)?;
     repair.chosen = chosen;
+    repair.chosen_snapset = shard.attrs.get(SS_ATTR.as_bytes()).and_then(|raw| denc::from_bytes(raw.clone()).ok());
     Some(repair)
 }
 

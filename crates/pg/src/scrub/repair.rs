@@ -85,8 +85,8 @@ impl Primary {
             self.clear_overlaps(pg, env, head, since);
         }
         let mut busy = Vec::new();
-        while let Some(repair) = self.scrub.repairs.next() {
-            match self.is_in_use(pg, &repair.copies.soid) || self.unshare_beforehand(pg, env, &repair) {
+        while let Some(mut repair) = self.scrub.repairs.next() {
+            match self.is_in_use(pg, &repair.copies.soid) || self.unshare_beforehand(pg, env, &mut repair) {
                 true => busy.push(repair),
                 false => self.start_repair(pg, env, repair),
             }

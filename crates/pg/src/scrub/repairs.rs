@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sorted::SortedMap;
 use types::dump::Dump;
-use types::{EVersion, HObject, OsdId, PgId, ScrubShard, SnapId};
+use types::{EVersion, HObject, OsdId, PgId, ScrubShard, SnapId, SnapSet};
 
 use super::compare::Finding;
 use super::verdict::Verdict;
@@ -46,6 +46,8 @@ pub(crate) struct Repair {
     /// Our copy has a different size or other attributes than the good ones. Later writes were based on these.
     misled: bool,
     pub chosen: Option<ChosenCopy>,
+    /// The snapset of a chosen head, until its overlap with the newest clone has been cleared.
+    pub chosen_snapset: Option<SnapSet>,
 }
 
 /// What to do with a repair, given the log.
@@ -79,12 +81,13 @@ impl Repair {
             last_update: finding.last_update,
             misled,
             chosen: None,
+            chosen_snapset: None,
         })
     }
 
     /// The repair of a copy that could not be read for a client or for recovery.
     pub fn of_unreadable(copies: BadCopies, last_update: EVersion) -> Self {
-        Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen: None }
+        Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen: None, chosen_snapset: None }
     }
 
     /// Checks whether the repair is still valid, and updates the version that the good copies have by now.

@@ -9,7 +9,7 @@ use os::ReadError;
 use sorted::SortedSet;
 use types::{HObject, ObjectInfo, OsdReqId, ScrubObject, SnapId, UTime, object_flag};
 
-use super::repairs::{ChosenCopy, Repair};
+use super::repairs::{Check, ChosenCopy, Repair};
 use super::snapsets::CorrectedSnapset;
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -133,15 +133,22 @@ impl Primary {
         }
     }
 
-    /// Does the same before a chosen clone replaces the others, since the interval could end before [`Self::unshare_chosen`].
+    /// Does the same before a chosen copy replaces the others, since the interval could end before [`Self::unshare_chosen`].
     /// Returns whether the repair has to wait for that write.
-    ///
-    /// Not for a chosen head: if its OSD missed the write, recovery would replace it with one of the other copies.
-    pub(super) fn unshare_beforehand(&mut self, pg: &mut PgCopy, env: &mut Env, repair: &Repair) -> bool {
-        let soid = &repair.copies.soid;
-        if repair.chosen.is_none() || !soid.is_snap() {
+    pub(super) fn unshare_beforehand(&mut self, pg: &mut PgCopy, env: &mut Env, repair: &mut Repair) -> bool {
+        if repair.chosen.is_none() {
             return false;
         }
+        if repair.copies.soid.is_head() {
+            // After a write, the snapset from the time of the scrub would replace a newer one.
+            let Some(set) = repair.chosen_snapset.take().filter(|_| repair.check(&pg.log) == Check::Start) else {
+                return false;
+            };
+            let head = &repair.copies.soid;
+            let written = self.write_internally(pg, env, head, |op_env| Ok(ops::unshare_head(op_env, head, set)));
+            return matches!(written, Ok(Some(_)));
+        }
+        let soid = &repair.copies.soid;
         let (head, repairs) = (soid.head(), &self.scrub.repairs);
         if repairs.is_queued(&head) || repairs.is_unrecoverable(&head) || self.missing_loc.needs(&head).is_some() {
             return false;
