@@ -23,7 +23,7 @@ use crate::missing::Missing;
 use crate::object::ObjectContexts;
 use crate::persist::{self, Dirty, EncodedEntry};
 use crate::reads::Reads;
-use crate::replicated::{Piece, TempObject};
+use crate::replicated::{PieceReads, TempObject};
 use crate::reserve::Forced;
 use crate::scrub;
 use crate::snap_map::SnapMap;
@@ -102,7 +102,7 @@ pub(crate) struct PgCopy {
     /// Some of the snapshots that have left the map's queue since the PG was loaded.
     pub recently_purged: types::IntervalSet,
     /// Pieces of objects that are being read, to be sent.
-    pub pieces: BTreeMap<Token, Piece>,
+    pub pieces: PieceReads,
     /// Objects that are being put together in the temp collection.
     pub temp_objects: BTreeMap<HObject, TempObject>,
 
@@ -151,7 +151,7 @@ impl PgCopy {
             reads: Reads::default(),
             snap_map: SnapMap::default(),
             recently_purged: types::IntervalSet::new(),
-            pieces: BTreeMap::new(),
+            pieces: PieceReads::default(),
             temp_objects: BTreeMap::new(),
             scrub_request: None,
             cut_off: SortedMap::new(),

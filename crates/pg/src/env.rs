@@ -266,6 +266,8 @@ pub struct PgConfig {
     pub is_rotational: bool,
     /// How many ranges a recovered object may take from its clones; none if that is switched off.
     pub recover_clone_overlap_limit: usize,
+    /// Whether recovery sends only the data that has changed.
+    pub recover_only_changes: bool,
     pub scrub: ScrubConfig,
 }
 
@@ -328,6 +330,7 @@ impl PgConfig {
                 true => count("osd_recover_clone_overlap_limit"),
                 false => 0,
             },
+            recover_only_changes: count("osd_object_clean_region_max_num_intervals") > 0,
             scrub: ScrubConfig::new(c),
             snap_trim_sleep: sleep(["osd_snap_trim_sleep", "osd_snap_trim_sleep_hdd", "osd_snap_trim_sleep_ssd"]),
             is_rotational: rotational,
@@ -349,6 +352,12 @@ impl PgConfig {
     pub(crate) fn awaited_recoveries_of_pg(&self) -> usize {
         let of_osd = 4 * self.recovery_max_chunk / crate::replicated::AWAITED_PIECE_MIN;
         (3 * of_osd as usize / self.pgs.max(1)).max(2)
+    }
+
+    /// The unit in which recovery sends changed data: the store's block, or less if chunks are tiny, as in the simulator.
+    /// `None` if it sends whole objects.
+    pub(crate) fn recovery_block(&self) -> Option<u64> {
+        self.recover_only_changes.then(|| (self.recovery_max_chunk / 64).clamp(1, 4096))
     }
 
     /// How long a PG's log may grow (Ceph: `PG::get_target_pg_log_entries`).

@@ -30,10 +30,12 @@ pub enum Bug {
     ForgottenWatch,
     /// A write is sent to disks that have no space for it.
     IgnoredSpace,
+    /// Recovery sends only the last change of the data that an old copy lacks.
+    ForgottenChange,
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 13] = [
+    pub const ALL: [(&str, Self); 14] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -47,6 +49,7 @@ impl Bug {
         ("mixed-copy", Self::MixedCopy),
         ("forgotten-watch", Self::ForgottenWatch),
         ("ignored-space", Self::IgnoredSpace),
+        ("forgotten-change", Self::ForgottenChange),
     ];
 }
 

@@ -50,6 +50,7 @@ mod merge_pg;
 mod missing;
 mod missing_loc;
 pub mod object;
+mod old_copy;
 mod op_counts;
 mod op_queue;
 pub mod ops;

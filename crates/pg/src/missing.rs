@@ -125,8 +125,14 @@ impl Missing {
 
     /// The copy got version `v`.
     pub fn got(&mut self, soid: &HObject, v: EVersion) {
-        if self.get(soid).is_some_and(|i| i.need <= v) {
-            self.remove(soid);
+        match self.get(soid) {
+            Some(item) if item.need <= v => self.remove(soid),
+            // The old copy is gone.
+            Some(_) => {
+                self.note_change(soid);
+                self.set.mark_fully_dirty(soid);
+            }
+            None => (),
         }
     }
 

@@ -229,7 +229,7 @@ impl ObjectContexts {
 
     /// Seldom enough to take constant time for each context that was added.
     fn make_room(&mut self) {
-        if self.added_bytes >= self.limit.max(self.in_use) * CONTEXT_BYTES {
+        if self.added_bytes >= self.limit.max(self.in_use).saturating_mul(CONTEXT_BYTES) {
             self.drop_idle();
         }
     }

@@ -76,6 +76,8 @@ pub(crate) struct Peers {
     /// Have a copy, but are not members.
     pub strays: SortedSet<OsdId>,
     pub might_have_unfound: SortedSet<OsdId>,
+    /// Members that can keep unchanged data of an object ([`crate::old_copy`]).
+    pub keep_old_data: SortedSet<OsdId>,
 }
 
 #[derive(Debug)]
@@ -148,7 +150,7 @@ impl Primary {
     pub fn on_message(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, tid: u64, body: Body) {
         match body {
             Body::MOSDPGNotify2(m) => self.on_notify(pg, env, from, m.notify),
-            Body::MOSDPGInfo2(m) => self.on_info(pg, env, from, &m),
+            Body::MOSDPGInfo2(m) => self.on_info(pg, env, from, tid, &m),
             Body::MOSDPGLog(m) => self.on_log(pg, env, from, *m),
             Body::MOSDPGLeaseAck(m) => self.on_lease_ack(pg, env, from, m),
             Body::MRecoveryReserve(m) => self.on_recovery_reserve(pg, env, from, &m),

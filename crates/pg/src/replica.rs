@@ -8,13 +8,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use messages::{Body, MOSDPGInfo2, MOSDPGLog, MOSDPGNotify2};
+use messages::{Body, MOSDPGInfo2, MOSDPGLog, MOSDPGNotify2, Message};
 use node::{Level, Token};
 use types::{EVersion, Epoch, HObject, OsdId, PgInfo, PgNotify, PgQuery, PgQueryKind};
 
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
 use crate::merge_log::{merge_log, rewind_divergent};
+use crate::old_copy::KEEPS_OLD_DATA;
 use crate::reserve::RemoteSlot;
 use crate::scrub::ReplicaScrub;
 
@@ -280,7 +281,7 @@ impl Replica {
             lease: None,
             lease_ack: Some(pg.leases.ack()),
         };
-        env.send_osd(pg.ua.acting_primary, m);
+        env.send_osd(pg.ua.acting_primary, Message::new(m).with_tid(KEEPS_OLD_DATA));
     }
 
     /// The primary shares the history (Ceph: `proc_primary_info`).

@@ -10,6 +10,7 @@ use types::{GHObject, HObject, IntervalSet, OsdId, SnapSet};
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::object::SS_ATTR;
+use crate::old_copy::is_old_copy;
 use crate::primary::Primary;
 use crate::snap_subsets::{Subsets, clone_subsets, head_subsets, shared_with_head};
 
@@ -19,6 +20,8 @@ const SHARED_MIN: u64 = 16 << 10;
 fn subsets(env: &Env, family: &SnapSet, soid: &HObject, size: u64, has: impl Fn(&HObject) -> bool) -> Option<Subsets> {
     let limit = env.cfg.recover_clone_overlap_limit;
     match soid.is_snap() {
+        // The snapset may be wrong.
+        true if family.clone_size.get(&soid.snap) != Some(&size) => None,
         true => clone_subsets(family, soid, has, limit),
         false => Some(head_subsets(family, soid, size, has, limit)),
     }
@@ -103,7 +106,11 @@ impl PgCopy {
     /// pull was requested, and a clone may have turned out to be damaged.
     pub(crate) fn still_shared(&self, env: &Env, info: &ObjectRecoveryInfo) -> bool {
         if !info.soid.is_snap() {
-            return self.has_clones(env, info);
+            return self.has_clones(env, info) && self.has_old_copies(env, info);
+        }
+        // The size in the snapset, from which the ranges come, may be wrong.
+        if info.clone_subset.values().any(|ranges| ranges.range_end() > Some(info.size)) {
+            return false;
         }
         let Some(shared) = info.clone_subset.get(&info.soid.head()) else { return true };
         shared.is_subset_of(&shared_with_head(&self.family(env, &info.soid), info.soid.snap))
@@ -111,18 +118,17 @@ impl PgCopy {
 
     /// Whether we have the clones whose data a push leaves out.
     pub(crate) fn has_clones(&self, env: &Env, info: &ObjectRecoveryInfo) -> bool {
-        let is_clone = |clone: &HObject| clone.is_snap() && clone.head() == info.soid.head() && *clone != info.soid;
-        info.clone_subset.iter().all(|(clone, ranges)| {
-            is_clone(clone)
-                && self.has_object(env.store, clone)
-                && ranges.range_end().is_none_or(|end| end <= info.size)
+        info.clone_subset.iter().all(|(member, ranges)| {
+            member.is_same_family(&info.soid)
+                && (is_old_copy(member, info) || self.has_object(env.store, member))
+                && ranges.range_end() <= Some(info.size)
         })
     }
 
-    /// Copies the data that a recovered object shares with our clones.
+    /// Copies the data that a recovered object shares with other members of its family.
     pub(crate) fn copy_from_clones(&mut self, info: &ObjectRecoveryInfo) {
         let (coll, dest) = (self.coll(), GHObject::from(info.soid.clone()));
-        for (clone, ranges) in &info.clone_subset {
+        for (clone, ranges) in info.clone_subset.iter().filter(|(member, _)| **member != info.soid) {
             for (off, len) in ranges.iter() {
                 let (oid, dest) = (clone.clone().into(), dest.clone());
                 self.txn.push(TxOp::CloneRange { coll, oid, dest, off, len, dest_off: off });

@@ -153,6 +153,13 @@ impl ObjectCleanRegions {
         *self = Self::fully_dirty();
     }
 
+    /// The ranges of data that may have changed.
+    pub fn dirty_data(&self) -> IntervalSet {
+        let mut dirty = IntervalSet::from_iter([(0, ALL_BYTES)]);
+        dirty.subtract(&self.clean_offsets);
+        dirty
+    }
+
     /// Combines this with the entry that follows: what neither of them changed.
     pub fn merge(&mut self, o: &Self) {
         self.clean_offsets.intersection_of(&o.clean_offsets);

@@ -19,10 +19,12 @@
 //! [`Replica::on_push`]: crate::replica::Replica::on_push
 
 mod piece;
+mod piece_reads;
 mod pull;
 mod push;
 mod write;
 
-pub(crate) use piece::{AWAITED_PIECE_MIN, Piece, TempObject, Transfer, bytes_to_come};
+pub(crate) use piece::{AWAITED_PIECE_MIN, TempObject, Transfer, bytes_to_come};
+pub(crate) use piece_reads::PieceReads;
 pub(crate) use push::Pushes;
 pub(crate) use write::RepOps;

@@ -19,6 +19,7 @@ use os::{Coll, ReadError, TxOp};
 use sorted::SortedMap;
 use types::{GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet, op_flag};
 
+use super::piece_reads::{Part, PieceReads, ranges_to_read};
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::object::{OI_ATTR, SS_ATTR};
@@ -70,16 +71,9 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    /// The next range to read: at most `max_bytes`, which begin and end with data that is wanted.
-    fn range(&self) -> (u64, u64) {
-        let from = self.transfer.progress.data_recovered_to;
-        let wanted = self.transfer.info.copy_subset.iter().map(|(off, len)| (off, off.saturating_add(len)));
-        let mut wanted = wanted.skip_while(|(_, end)| *end <= from);
-        let Some((off, first_end)) = wanted.next() else { return (from, 0) };
-        let start = off.max(from);
-        let limit = start.saturating_add(self.max_bytes.max(1));
-        let end = wanted.take_while(|(off, _)| *off < limit).last().map_or(first_end, |(_, end)| end);
-        (start, end.min(limit) - start)
+    /// The ranges to read for it.
+    fn ranges(&self) -> Vec<(u64, u64)> {
+        ranges_to_read(&self.transfer.info.copy_subset, self.transfer.progress.data_recovered_to, self.max_bytes)
     }
 }
 
@@ -87,6 +81,8 @@ impl Piece {
 #[derive(Debug)]
 pub(crate) struct TempObject {
     pub progress: ObjectRecoveryProgress,
+    /// The ranges that its transfer sends. Pieces of one that sends others do not fit.
+    pub copy_subset: IntervalSet,
     /// See [`bytes_to_come`].
     pub bytes_to_come: u64,
 }
@@ -156,35 +152,37 @@ impl PgCopy {
 
     /// Reads a piece's data, or sends it at once if there is none.
     pub(crate) fn start_piece(&mut self, env: &mut Env, piece: Piece) -> PieceState {
-        let (off, len) = piece.range();
-        if len == 0 {
-            return self.send_piece(env, &piece, Bytes::new());
+        let mut reads = Vec::new();
+        for (off, len) in piece.ranges() {
+            let (token, oid) = (env.tokens.next(), piece.transfer.info.soid.clone().into());
+            env.out.push(PgOutput::Read { token, coll: self.coll(), oid, off, len, fresh: false });
+            reads.push((token, off));
         }
-        let token = env.tokens.next();
-        let (coll, oid) = (self.coll(), piece.transfer.info.soid.clone().into());
-        env.out.push(PgOutput::Read { token, coll, oid, off, len, fresh: false });
-        self.pieces.insert(token, piece);
+        if reads.is_empty() {
+            return self.send_piece(env, &piece, Vec::new());
+        }
+        self.pieces.started(piece, &reads);
         PieceState::Reading
     }
 
-    /// Sends a piece whose data was read. `None` if the read was for something else.
+    /// Sends a piece whose data was read. `None` if it needs more reads, or the read was for something else.
     pub(crate) fn piece_read(
         &mut self,
         env: &mut Env,
         token: Token,
         result: Result<Option<Bytes>, ReadError>,
     ) -> Option<(Piece, PieceState)> {
-        let piece = self.pieces.remove(&token)?;
+        let (piece, result) = self.pieces.done(token, result)?;
         let state = match result {
-            Ok(data) => self.send_piece(env, &piece, data.unwrap_or_default()),
+            Ok(parts) => self.send_piece(env, &piece, parts),
             Err(e) => self.piece_failed(env, &piece, &e),
         };
         Some((piece, state))
     }
 
     /// Sends a piece with its metadata.
-    fn send_piece(&mut self, env: &mut Env, piece: &Piece, data: Bytes) -> PieceState {
-        match self.build_push(env, piece, data) {
+    fn send_piece(&mut self, env: &mut Env, piece: &Piece, parts: Vec<Part>) -> PieceState {
+        match self.build_push(env, piece, parts) {
             Ok(push) => {
                 let progress = push.after_progress.clone();
                 let number = self.send_push(env, piece.to, push, piece.is_repair);
@@ -194,7 +192,7 @@ impl PgCopy {
         }
     }
 
-    fn build_push(&self, env: &Env, piece: &Piece, data: Bytes) -> Result<PushOp, ReadError> {
+    fn build_push(&self, env: &Env, piece: &Piece, parts: Vec<Part>) -> Result<PushOp, ReadError> {
         let Transfer { info, progress: before, .. } = &piece.transfer;
         let (coll, oid) = (self.coll(), GHObject::from(info.soid.clone()));
         let mut after = ObjectRecoveryProgress { first: false, ..before.clone() };
@@ -214,13 +212,18 @@ impl PgCopy {
         if !before.omap_complete && !is_full {
             self.add_omap(env, &oid, piece.max_bytes, &mut push.omap_entries, &mut after)?;
         }
-        let (off, len) = piece.range();
-        // The receiver truncates the object to its size first, so what is left out is a hole there, too.
-        let mut extents: IntervalSet = env.store.extents(coll, &oid, off, data.len() as u64)?.into_iter().collect();
-        extents.intersection_of(&info.copy_subset);
-        push.data = parts(data, extents.iter().map(|(start, len)| (start - off, len)));
-        push.data_included = extents;
-        after.data_recovered_to = off + len;
+        let mut slices = Vec::new();
+        for Part { off, data } in parts {
+            let data = data.unwrap_or_default();
+            // The receiver begins with holes, so they are left out.
+            let mut extents: IntervalSet = env.store.extents(coll, &oid, off, data.len() as u64)?.into_iter().collect();
+            extents.intersection_of(&info.copy_subset);
+            slices.extend(extents.iter().map(|(at, len)| data.slice((at - off) as usize..(at - off + len) as usize)));
+            push.data_included.union_of(&extents);
+        }
+        // One needs no copy, which matters for large objects.
+        push.data = if slices.len() == 1 { slices.remove(0) } else { slices.concat().into() };
+        after.data_recovered_to = piece.ranges().last().map_or(before.data_recovered_to, |(off, len)| off + len);
         after.data_complete = info.copy_subset.range_end().is_none_or(|end| after.data_recovered_to >= end);
         push.after_progress = after;
         Ok(push)
@@ -293,24 +296,16 @@ impl PgCopy {
     pub(crate) fn write_piece(&mut self, push: PushOp, info: &ObjectRecoveryInfo) -> bool {
         let (before, after) = (&push.before_progress, &push.after_progress);
         let whole = after.is_complete();
-        let (dest_coll, dest) = (self.coll(), GHObject::from(push.soid.clone()));
         let one_piece = before.first && whole;
-        let coll = if one_piece { dest_coll } else { Coll::Temp(self.id) };
-        let (oid, bytes_to_come) = (dest.clone(), bytes_to_come(&push));
+        let coll = if one_piece { self.coll() } else { Coll::Temp(self.id) };
+        let (oid, bytes_to_come) = (GHObject::from(push.soid.clone()), bytes_to_come(&push));
+        let kept = info.clone_subset.get(&push.soid);
         if one_piece {
             // An earlier transfer may have had smaller pieces.
             self.drop_temp_object(&push.soid);
         }
         if before.first {
-            self.txn.push(TxOp::Remove { coll, oid: oid.clone() });
-            self.txn.push(TxOp::Touch { coll, oid: oid.clone() });
-            let size = info.size;
-            self.txn.push(TxOp::Truncate { coll, oid: oid.clone(), size });
-            let ObjectInfo { expected_object_size, expected_write_size, alloc_hint_flags: flags, .. } = info.oi;
-            if flags != 0 {
-                let (object_size, write_size) = (expected_object_size, expected_write_size);
-                self.txn.push(TxOp::SetAllocHint { coll, oid: oid.clone(), object_size, write_size, flags });
-            }
+            self.begin_object(coll, info, kept.filter(|_| one_piece));
             if !push.omap_header.is_empty() {
                 self.txn.push(TxOp::OmapSetHeader { coll, oid: oid.clone(), header: push.omap_header });
             }
@@ -326,11 +321,10 @@ impl PgCopy {
             self.txn.push(TxOp::OmapSet { coll, oid: oid.clone(), keys: push.omap_entries });
         }
         if whole && !one_piece {
-            self.txn.push(TxOp::Remove { coll: dest_coll, oid: dest.clone() });
-            self.txn.push(TxOp::MoveRename { coll, oid: oid.clone(), dest_coll, dest });
-            self.temp_objects.remove(&push.soid);
+            self.replace_by_temp_object(&push.soid, kept);
         } else if !one_piece {
-            self.temp_objects.insert(push.soid.clone(), TempObject { progress: push.after_progress, bytes_to_come });
+            let (progress, copy_subset) = (push.after_progress, info.copy_subset.clone());
+            self.temp_objects.insert(push.soid.clone(), TempObject { progress, copy_subset, bytes_to_come });
         }
         if whole {
             self.copy_from_clones(info);
@@ -338,6 +332,52 @@ impl PgCopy {
         }
         self.contexts.forget(&push.soid);
         whole
+    }
+
+    /// Makes an object of the right size that has nothing but the `kept` ranges of its data.
+    fn begin_object(&mut self, coll: Coll, info: &ObjectRecoveryInfo, kept: Option<&IntervalSet>) {
+        let oid = || GHObject::from(info.soid.clone());
+        if let Some(kept) = kept {
+            let mut rest = IntervalSet::from_iter([(0, info.size)]);
+            rest.subtract(kept);
+            self.txn.ops.extend(rest.iter().map(|(off, len)| TxOp::Zero { coll, oid: oid(), off, len }));
+            self.txn.push(TxOp::RmAttrs { coll, oid: oid() });
+            self.txn.push(TxOp::OmapClear { coll, oid: oid() });
+        } else {
+            self.txn.push(TxOp::Remove { coll, oid: oid() });
+            self.txn.push(TxOp::Touch { coll, oid: oid() });
+        }
+        self.txn.push(TxOp::Truncate { coll, oid: oid(), size: info.size });
+        let ObjectInfo { expected_object_size, expected_write_size, alloc_hint_flags: flags, .. } = info.oi;
+        if flags != 0 || kept.is_some() {
+            let (object_size, write_size) = (expected_object_size, expected_write_size);
+            self.txn.push(TxOp::SetAllocHint { coll, oid: oid(), object_size, write_size, flags });
+        }
+    }
+
+    /// Puts an object that is complete but for the `kept` ranges of its old copy in the place of that.
+    fn replace_by_temp_object(&mut self, soid: &HObject, kept: Option<&IntervalSet>) {
+        let (coll, temp, oid) = (self.coll(), Coll::Temp(self.id), GHObject::from(soid.clone()));
+        if let Some(kept) = kept {
+            // Ranges can be cloned only within a collection.
+            let old = GHObject { generation: 0, ..oid.clone() };
+            self.txn.push(TxOp::MoveRename { coll, oid: oid.clone(), dest_coll: temp, dest: old.clone() });
+            for (off, len) in kept.iter() {
+                self.txn.push(TxOp::CloneRange {
+                    coll: temp,
+                    oid: old.clone(),
+                    dest: oid.clone(),
+                    off,
+                    len,
+                    dest_off: off,
+                });
+            }
+            self.txn.push(TxOp::Remove { coll: temp, oid: old });
+        } else {
+            self.txn.push(TxOp::Remove { coll, oid: oid.clone() });
+        }
+        self.txn.push(TxOp::MoveRename { coll: temp, oid: oid.clone(), dest_coll: coll, dest: oid });
+        self.temp_objects.remove(soid);
     }
 
     /// Drops what has arrived of an object, if anything.
@@ -349,7 +389,7 @@ impl PgCopy {
 
     /// The interval is over: drops partly transferred objects.
     pub(crate) fn drop_transfers(&mut self) {
-        self.pieces.clear();
+        self.pieces = PieceReads::default();
         let coll = Coll::Temp(self.id);
         for soid in std::mem::take(&mut self.temp_objects).into_keys() {
             self.txn.push(TxOp::Remove { coll, oid: soid.into() });
@@ -362,16 +402,6 @@ pub(crate) fn bytes_to_come(push: &PushOp) -> u64 {
     let (from, info) = (push.after_progress.data_recovered_to, &push.recovery_info);
     let later = |(off, len): (u64, u64)| off.saturating_add(len).min(info.size).saturating_sub(off.max(from));
     info.copy_subset.iter().map(later).fold(0, u64::saturating_add)
-}
-
-/// Some parts of the data, given by their starts and lengths, one after the other.
-fn parts(data: Bytes, ranges: impl Iterator<Item = (u64, u64)>) -> Bytes {
-    let mut parts: Vec<Bytes> = ranges.map(|(start, len)| data.slice(start as usize..(start + len) as usize)).collect();
-    match parts.len() {
-        // Without a copy, which matters for large objects.
-        0 | 1 => parts.pop().unwrap_or_default(),
-        _ => parts.concat().into(),
-    }
 }
 
 /// Whether the object's info and snapset can be decoded.

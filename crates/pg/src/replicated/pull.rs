@@ -14,7 +14,7 @@ use crate::replica::{Phase, Replica};
 use crate::snap_recovery::{provides_all, to_send};
 
 impl Primary {
-    /// Fetches an object from another copy. `partly`: without the data that it shares with clones that are here.
+    /// Fetches an object from another copy. `partly`: without the data that our clones or our old copy have.
     pub(crate) fn start_pull(
         &mut self,
         pg: &mut PgCopy,
@@ -36,7 +36,9 @@ impl Primary {
             ..ObjectRecoveryInfo::default()
         };
         let info = if partly {
-            pg.with_local_clones(env, whole, |_| true)
+            let mut info = pg.with_local_clones(env, whole, |_| true);
+            pg.leave_out_unchanged(env, &mut info);
+            info
         } else if soid.is_snap() && self.scrub.repairs.has_replaced_clones() {
             pg.with_local_clones(env, whole, |clone| self.scrub.may_repair_from(soid, clone, pg.whoami))
         } else {
@@ -97,9 +99,10 @@ impl Primary {
             revert_attrs(&mut push.attrset, need);
         }
         let version = if reverted { need } else { transfer.info.version };
-        let size = transfer.info.size;
-        let next = transfer.clone();
-        if push.after_progress.is_complete() && !pg.still_shared(env, &next.info) {
+        let bytes = transfer.info.copy_subset.size();
+        let mut next = transfer.clone();
+        let is_last = push.after_progress.is_complete();
+        if is_last && !(pg.still_shared(env, &next.info) && pg.take_rest_from_old_copy(env, &mut next.info)) {
             self.stop_transfer(pg, &soid);
             if !self.start_pull(pg, env, &soid, version, false) {
                 self.give_up(pg, env, &soid);
@@ -107,8 +110,8 @@ impl Primary {
             return;
         }
         if pg.write_piece(push, &next.info) {
-            self.pulled(pg, &soid, version, size);
-            env.tracker.count_recovered(size);
+            self.pulled(pg, &soid, version, bytes);
+            env.tracker.count_recovered(bytes);
         } else {
             // Only after the commit, or the pieces from a faster disk would pile up in memory.
             let msg = self.pull_message(pg, env, &soid, &next).into();

@@ -10,6 +10,7 @@ use super::piece::{COUNTER_BITS, Piece, PieceState, Transfer, is_sane};
 use crate::awaited::Direction;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
+use crate::old_copy::send_unchanged_too;
 use crate::primary::Primary;
 use crate::replica::Replica;
 
@@ -56,7 +57,7 @@ impl Primary {
     /// Stops the transfer of an object. Pieces that are still being read must not get into the next one.
     pub(crate) fn stop_transfer(&mut self, pg: &mut PgCopy, soid: &HObject) {
         self.recovery.stop(soid);
-        pg.pieces.retain(|_, p| p.transfer.info.soid != *soid);
+        pg.pieces.forget(|p| p.transfer.info.soid == *soid);
         pg.drop_temp_object(soid);
     }
 
@@ -72,18 +73,19 @@ impl Primary {
         self.give_up(pg, env, soid);
     }
 
-    /// A replica lacks a clone whose data we left out of a push: it gets the whole object.
+    /// A replica lacks an old copy or a clone whose data we left out of a push: it gets that data, too.
     pub(crate) fn push_refused(&mut self, pg: &mut PgCopy, env: &mut Env, by: OsdId, soid: &HObject) -> bool {
         let Some(transfer) = self.recovery.pushed_to(soid, by) else { return false };
         if transfer.info.clone_subset.is_empty() {
             return true;
         }
-        let size = transfer.info.size;
-        transfer.info.clone_subset.clear();
-        transfer.info.copy_subset = if size > 0 { IntervalSet::from_iter([(0, size)]) } else { IntervalSet::new() };
+        if !send_unchanged_too(&mut transfer.info) {
+            transfer.info.clone_subset.clear();
+            transfer.info.copy_subset = IntervalSet::from_iter([(0, transfer.info.size)]);
+        }
         transfer.restart();
         let transfer = transfer.clone();
-        pg.pieces.retain(|_, p| p.to != by || p.transfer.info.soid != *soid);
+        pg.pieces.forget(|p| p.to == by && p.transfer.info.soid == *soid);
         self.push_piece(pg, env, by, transfer);
         true
     }
@@ -130,7 +132,8 @@ impl Primary {
         let all: SortedMap<OsdId, Transfer> = replicas
             .into_iter()
             .map(|osd| {
-                let info = self.with_clones_of(env, osd, &family, info.clone());
+                let mut info = self.with_clones_of(env, osd, &family, info.clone());
+                self.leave_out_unchanged(pg, env, osd, &mut info);
                 (osd, Transfer { info, progress: progress.clone(), awaited: 0 })
             })
             .collect();
@@ -151,8 +154,9 @@ impl Primary {
         self.missing_loc.add_location(soid, to);
         let sum = &mut pg.info.stats.stats.sum;
         sum.num_objects_recovered += 1;
-        sum.num_bytes_recovered += done.info.size as i64;
-        env.tracker.count_recovered(done.info.size);
+        let bytes = done.info.copy_subset.size();
+        sum.num_bytes_recovered += bytes as i64;
+        env.tracker.count_recovered(bytes);
         if last {
             self.object_recovered(pg, env, soid);
         }
@@ -171,7 +175,7 @@ impl Primary {
         }
         // Pieces that are being read belong to the old transfer.
         let again = self.recovery.restart_pushes(osd);
-        pg.pieces.retain(|_, p| p.to != osd || again.iter().all(|t| t.info.soid != p.transfer.info.soid));
+        pg.pieces.forget(|p| p.to == osd && again.iter().any(|t| t.info.soid == p.transfer.info.soid));
         for transfer in again {
             self.push_piece(pg, env, osd, transfer);
         }
@@ -198,6 +202,11 @@ impl Replica {
                 pg.refuse_object(env, from, push.soid);
                 continue;
             }
+            if !pg.has_old_copies(env, &push.recovery_info) {
+                // Our log may be shorter than the primary's, or this push may be a repeated one.
+                pg.refuse_object(env, from, push.soid);
+                continue;
+            }
             let (soid, version) = (push.soid.clone(), push.recovery_info.version);
             let since = match m.is_repair {
                 false => version.version,
@@ -210,7 +219,9 @@ impl Replica {
                 replies.push(PushReplyOp { soid });
                 continue;
             }
-            let is_next = pg.temp_objects.get(&soid).is_some_and(|temp| temp.progress == push.before_progress);
+            let is_next = pg.temp_objects.get(&soid).is_some_and(|temp| {
+                temp.progress == push.before_progress && temp.copy_subset == push.recovery_info.copy_subset
+            });
             if !push.before_progress.first && !is_next {
                 // It belongs to an earlier transfer, and would leave a hole.
                 continue;

@@ -291,6 +291,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             );
         }
         ["backoffs"] => return Some(c.take_backoffs()),
+        // The OSD does not say that it can keep the data of old copies.
+        ["older", osd] => c.older = Some(num(osd)),
+        ["whole_objects"] => c.cfg.recover_only_changes = false,
         ["chunk", n] => c.cfg.recovery_max_chunk = num(n) as u64,
         ["log", osd] => {
             let pg = c.hosts[&num(osd)].pg.as_ref().expect("a PG");
@@ -564,6 +567,7 @@ cases!(
     plain,
     peering,
     recovery,
+    old_copy,
     splitting,
     lease,
     lost,

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use pg::injected_bugs::{Bug, inject};
-use types::OsdId;
+use types::{OpArgs, OsdId, OsdOp, op};
 
-use crate::cluster::{Cluster, append, get, remove};
+use crate::cluster::{Cluster, append, copy_from, get, put, remove, roll_back, write_at};
 
 /// Has its own algorithm (xorshift64*), so that a seed always gives the same test.
 pub struct Rng(u64);
@@ -318,6 +319,72 @@ fn give_up(seed: u64, osds: usize) {
     assert!(!c.log.iter().any(|line| line.contains("has lost writes")), "seed {seed}: {:?}", c.log);
     let compared = c.compare();
     assert!(compared.contains("identical"), "seed {seed}: {compared}; {:?}", c.log);
+}
+
+/// One or more operations of any kind that changes data, mostly small writes.
+fn some_change(c: &Cluster, rng: &mut Rng, text: &str) -> Vec<OsdOp> {
+    let (off, len) = (rng.below(3000) as u64, 1 + rng.below(300) as u64);
+    let mut ops = match rng.below(24) {
+        0 => remove(),
+        1 => put(&text.repeat(rng.below(500))),
+        2 => copy_from(OBJECTS[rng.below(2)]),
+        3 if !c.snaps.is_empty() => roll_back(c.snaps[rng.below(c.snaps.len())]),
+        4 | 5 => vec![OsdOp::extent(op::TRUNCATE, off, 0, Bytes::new())],
+        6..9 => vec![OsdOp::extent(op::ZERO, off, len, Bytes::new())],
+        9 | 10 => append(text),
+        // A write that has overtaken a truncation.
+        11 => {
+            let (length, truncate_size, truncate_seq) = (text.len() as u64, len * 8, rng.below(9) as u32);
+            let args = OpArgs::Extent { offset: off, length, truncate_size, truncate_seq };
+            vec![OsdOp::new(op::WRITE, args, Bytes::from(text.to_owned()))]
+        }
+        _ => write_at(off, &text.repeat(1 + rng.below(20))),
+    };
+    if rng.below(5) == 0 {
+        ops.extend(some_change(c, rng, text));
+    }
+    ops
+}
+
+/// Parts of objects change and snapshots come and go while OSDs fail, so that old copies are brought up to date.
+fn change_parts(seed: u64) {
+    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut c = Cluster::new(3, 3, 1 + rng.below(2) as u8);
+    c.cfg.recovery_max_chunk = [64, 1024][rng.below(2)];
+    c.map_by_map = rng.below(2) == 0;
+    c.settle();
+    for i in 0..300 {
+        match rng.below(24) {
+            0..10 => {
+                let ops = some_change(&c, &mut rng, &format!("<{i}>"));
+                c.send_op(c.leader(), OBJECTS[rng.below(2)], ops);
+            }
+            10..14 => disturb(&mut c, &mut rng, 3),
+            14 if c.snaps.len() < 3 => _ = c.make_snap(),
+            14 => c.remove_snap(c.snaps[rng.below(3)]),
+            15 => c.settle(),
+            _ => (0..rng.below(30)).for_each(|_| _ = c.step_one(rng.below(1000))),
+        }
+        if i % 60 == 59 {
+            restore_health(&mut c);
+            let (state, compared) = (c.state(), c.compare());
+            let is_well = state.starts_with("active+clean") && compared.contains("identical");
+            assert!(is_well, "seed {seed}: {state}; {compared}; {:?}", c.log);
+        }
+    }
+}
+
+#[test]
+fn copies_are_alike_after_only_changes_were_recovered() {
+    each_seed(change_parts);
+}
+
+#[test]
+fn a_change_that_recovery_leaves_out_is_found() {
+    inject(Some(Bug::ForgottenChange));
+    let found = (1..20).any(|seed| std::panic::catch_unwind(|| change_parts(seed)).is_err());
+    inject(None);
+    assert!(found);
 }
 
 fn read(c: &mut Cluster, primary: OsdId, object: &str) -> String {

@@ -98,6 +98,11 @@ fn a_backfill_that_takes_an_old_version_for_the_newest_is_found() {
 }
 
 #[test]
+fn a_change_that_recovery_leaves_out_is_found() {
+    found(Bug::ForgottenChange, 1..100).expect("it is found");
+}
+
+#[test]
 fn a_deletion_that_leaves_nothing_to_snapshots_is_found() {
     found(Bug::SkippedClone, 3..30).expect("it is found");
 }

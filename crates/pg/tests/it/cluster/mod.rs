@@ -112,6 +112,8 @@ pub struct Cluster {
     copied: Vec<Message>,
     /// Bytes of data in pushes.
     pub pushed: usize,
+    /// An OSD that confirms its activation as older versions do.
+    pub older: Option<OsdId>,
     /// What flow control counts for the ops that the last call has left unanswered.
     pub client_bytes: u64,
     /// The most omap keys that one operation of a transaction has removed.
@@ -178,6 +180,7 @@ impl Cluster {
             asked: BTreeMap::new(),
             copied: Vec::new(),
             pushed: 0,
+            older: None,
             most_keys_removed: 0,
             client_bytes: 0,
             op_flags: 0,
@@ -312,7 +315,10 @@ impl Cluster {
                 {
                     host.held.push((t, output));
                 }
-                PgOutput::ToOsd { osd: to, msg, .. } => {
+                PgOutput::ToOsd { osd: to, mut msg, .. } => {
+                    if self.older == Some(osd) && matches!(msg.body, Body::MOSDPGInfo2(_)) {
+                        msg.tid = 0;
+                    }
                     if let Body::MOSDPGPush(m) = &msg.body {
                         self.pushed += m.pushes.iter().map(|p| p.data.len()).sum::<usize>();
                     }
