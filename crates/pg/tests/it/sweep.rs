@@ -363,7 +363,7 @@ fn change_parts(seed: u64) {
             14 if c.snaps.len() < 3 => _ = c.make_snap(),
             14 => c.remove_snap(c.snaps[rng.below(3)]),
             15 => c.settle(),
-            _ => (0..rng.below(30)).for_each(|_| _ = c.step_one(rng.below(1000))),
+            _ => (0..rng.below(30)).for_each(|_| c.step_one(rng.below(1000))),
         }
         if i % 60 == 59 {
             restore_health(&mut c);
