@@ -11,6 +11,7 @@ use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::object::read_object_info;
 use crate::primary::Primary;
+use crate::replicated::Reuse;
 
 /// The bad copies of an object, and the good ones that replace them. If the object was deleted, there are no good ones,
 /// and the bad ones are removed.
@@ -41,7 +42,7 @@ impl Primary {
             self.missing_loc.add_location(soid, *osd);
         }
         if !is_delete && bad.contains(&pg.whoami) {
-            self.start_pull(pg, env, soid, *version, false);
+            self.start_pull(pg, env, soid, *version, Reuse::Repaired);
         } else {
             self.recover_now(pg, env, soid);
         }
@@ -124,7 +125,7 @@ impl Primary {
     pub(crate) fn fetch_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, need: EVersion) -> bool {
         pg.contexts.forget(soid);
         self.stop_transfer(pg, soid);
-        self.start_pull(pg, env, soid, need, false)
+        self.start_pull(pg, env, soid, need, Reuse::Repaired)
     }
 }
 

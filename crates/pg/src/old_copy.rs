@@ -17,7 +17,8 @@ use crate::log::PgLog;
 use crate::missing::Missing;
 use crate::primary::Primary;
 
-/// The `tid` with which a replica confirms its activation if it can keep data of old copies. Older versions send 0.
+/// The `tid` with which a replica confirms its activation if it can keep data of old copies, and send scattered ranges in one
+/// piece. Older versions send 0.
 pub(crate) const KEEPS_OLD_DATA: u64 = 1;
 
 /// Keeping fewer blocks than this is not worth the work.
@@ -51,14 +52,15 @@ fn old_version(missing: &Missing, soid: &HObject) -> Option<EVersion> {
 
 /// Which of the `wanted` ranges of `new` a member can keep from its copy of `source`. Changes count in whole blocks.
 fn ranges_to_keep(
-    log: &PgLog,
+    pg: &PgCopy,
     env: &Env,
     (missing, source): (&Missing, &HObject),
     new: Versioned,
     mut wanted: IntervalSet,
 ) -> Option<IntervalSet> {
-    let block = env.cfg.recovery_block()?;
-    for (off, len) in changed_ranges(log, (source, old_version(missing, source)?), new)?.iter() {
+    // The old copy may be one that a scrub has found to be bad.
+    let block = env.cfg.recovery_block().filter(|_| pg.info.stats.stats.sum.num_scrub_errors == 0)?;
+    for (off, len) in changed_ranges(&pg.log, (source, old_version(missing, source)?), new)?.iter() {
         let (start, end) = (off - off % block, (off + len).checked_next_multiple_of(block)?);
         wanted.erase(start, end - start);
     }
@@ -91,7 +93,7 @@ impl Primary {
         };
         let kept = [info.soid.clone(), info.soid.head()].into_iter().find_map(|source| {
             let (new, wanted) = ((&info.soid, info.version), info.copy_subset.clone());
-            Some((ranges_to_keep(&pg.log, env, (missing, &source), new, wanted)?, source))
+            Some((ranges_to_keep(pg, env, (missing, &source), new, wanted)?, source))
         });
         if let Some((kept, source)) = kept {
             info.copy_subset.subtract(&kept);
@@ -106,7 +108,7 @@ impl PgCopy {
         let Ok(Some(old)) = env.store.stat(self.coll(), &info.soid.clone().into()) else { return };
         let mut wanted = IntervalSet::from_iter([(0, old.size)]);
         wanted.intersection_of(&info.copy_subset);
-        let kept = ranges_to_keep(&self.log, env, (&self.missing, &info.soid), (&info.soid, info.version), wanted);
+        let kept = ranges_to_keep(self, env, (&self.missing, &info.soid), (&info.soid, info.version), wanted);
         info.copy_subset.subtract(&kept.unwrap_or_default());
     }
 

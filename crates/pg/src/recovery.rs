@@ -19,7 +19,7 @@ use crate::env::{Env, PgOutput};
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::replica::Replica;
-use crate::replicated::{Pushes, Transfer};
+use crate::replicated::{Pushes, Reuse, Transfer};
 use crate::reserve::{Halt, Stage};
 
 /// How many deletes share one message and one slot, since each is far cheaper than an object.
@@ -334,9 +334,10 @@ impl Primary {
         if is_delete {
             self.recover_deletes(pg, env, soid, need)
         } else if pg.missing.contains(soid) {
-            // If we have that version, our copy is bad, and so may be the blocks that its family shares with it.
-            let partly = pg.stored_version(env.store, soid).is_ok_and(|stored| stored != Some(need));
-            self.revert_here(pg, env, soid, need) || self.start_pull(pg, env, soid, need, partly)
+            // If we have that version, our copy is bad.
+            let is_old = pg.stored_version(env.store, soid).is_ok_and(|stored| stored != Some(need));
+            let reuse = if is_old { Reuse::Anything } else { Reuse::Repaired };
+            self.revert_here(pg, env, soid, need) || self.start_pull(pg, env, soid, need, reuse)
         } else {
             if self.start_pushes(pg, env, soid) == Pushes::Unreadable {
                 self.source_failed(pg, env, soid);

@@ -117,7 +117,9 @@ impl PgMissing {
         };
         item.need = e.version;
         item.is_delete = e.is_delete();
-        if is_new || e.is_lost_revert() {
+        // A write that was based on an outdated copy: the entries before it do not lead to the new version.
+        let skips_writes = old.as_ref().is_some_and(|old| old.need != e.prior_version);
+        if is_new || e.is_lost_revert() || skips_writes {
             item.clean_regions.mark_fully_dirty();
         } else {
             // The default for an object that was not missing is that nothing has changed.

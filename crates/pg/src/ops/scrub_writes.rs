@@ -31,14 +31,17 @@ pub fn record_digests(
     })
 }
 
-/// Makes an object's info match the copy that an operator chose. `None` if the object no longer exists. The caller holds
-/// the lock of its head.
+/// Makes an object's info match the copy that an operator chose, unless it has been written since, and logs that all of its
+/// data has changed. `None` if the object no longer exists. The caller holds the lock of its head.
 ///
 /// # Errors
 /// If its info cannot be read.
 pub fn record_chosen(env: &mut OpEnv, soid: &HObject, chosen: &ChosenCopy) -> Result<Option<Box<WriteSet>>, ReadError> {
     let mut grown = 0;
     let written = record(env, soid, |oi| {
+        if oi.prior_version != chosen.version {
+            return;
+        }
         grown = chosen.size.cast_signed() - oi.size.cast_signed();
         oi.size = chosen.size;
         oi.clear_data_digest();

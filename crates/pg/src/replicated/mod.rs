@@ -26,5 +26,6 @@ mod write;
 
 pub(crate) use piece::{AWAITED_PIECE_MIN, TempObject, Transfer, bytes_to_come};
 pub(crate) use piece_reads::PieceReads;
+pub(crate) use pull::Reuse;
 pub(crate) use push::Pushes;
 pub(crate) use write::RepOps;

@@ -4,7 +4,8 @@
 //! A piece is data from where the last one ended, at most `osd_recovery_max_chunk` bytes, with omap
 //! entries, and with the attributes in the first one. An object that comes in one piece is written in
 //! place; one of several is put together in the temp collection and moved when it is whole, so that
-//! an interrupted transfer leaves what was there before.
+//! an interrupted transfer leaves what was there before. Data that is not sent comes from the receiver's
+//! [old copy](crate::old_copy) or its clones, together with the last piece.
 //!
 //! Many objects that clients wait for are recovered at once. Their pieces are smaller, because source and receiver hold each
 //! piece in memory.
@@ -338,7 +339,10 @@ impl PgCopy {
     fn begin_object(&mut self, coll: Coll, info: &ObjectRecoveryInfo, kept: Option<&IntervalSet>) {
         let oid = || GHObject::from(info.soid.clone());
         if let Some(kept) = kept {
-            let mut rest = IntervalSet::from_iter([(0, info.size)]);
+            // The last block goes whole: zeroing a part of it would leave it unreadable if it is so now.
+            let size = kept.range_end().unwrap_or(0);
+            self.txn.push(TxOp::Truncate { coll, oid: oid(), size });
+            let mut rest = IntervalSet::from_iter([(0, size)]);
             rest.subtract(kept);
             self.txn.ops.extend(rest.iter().map(|(off, len)| TxOp::Zero { coll, oid: oid(), off, len }));
             self.txn.push(TxOp::RmAttrs { coll, oid: oid() });

@@ -13,15 +13,25 @@ use crate::primary::Primary;
 use crate::replica::{Phase, Replica};
 use crate::snap_recovery::{provides_all, to_send};
 
+/// Which of our own data a pull may use in place of the source's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    /// That of our clones and of our old copy.
+    Anything,
+    /// Our copy is bad, and so may be the blocks that its family shares with it: only that of clones that were just repaired.
+    Repaired,
+    Nothing,
+}
+
 impl Primary {
-    /// Fetches an object from another copy. `partly`: without the data that our clones or our old copy have.
+    /// Fetches an object from another copy.
     pub(crate) fn start_pull(
         &mut self,
         pg: &mut PgCopy,
         env: &mut Env,
         soid: &HObject,
         need: EVersion,
-        partly: bool,
+        reuse: Reuse,
     ) -> bool {
         let sources: Vec<OsdId> = self.missing_loc.locations(soid).filter(|o| *o != pg.whoami).collect();
         // Spread the load over the sources, deterministically.
@@ -35,14 +45,19 @@ impl Primary {
             copy_subset: IntervalSet::from_iter([(0, u64::MAX)]),
             ..ObjectRecoveryInfo::default()
         };
-        let info = if partly {
-            let mut info = pg.with_local_clones(env, whole, |_| true);
-            pg.leave_out_unchanged(env, &mut info);
-            info
-        } else if soid.is_snap() && self.scrub.repairs.has_replaced_clones() {
-            pg.with_local_clones(env, whole, |clone| self.scrub.may_repair_from(soid, clone, pg.whoami))
-        } else {
-            whole
+        let info = match reuse {
+            Reuse::Anything => {
+                let mut info = pg.with_local_clones(env, whole, |_| true);
+                // Older versions would send each range in a piece of its own.
+                if self.peers.keep_old_data.contains(&from) {
+                    pg.leave_out_unchanged(env, &mut info);
+                }
+                info
+            }
+            Reuse::Repaired if soid.is_snap() && self.scrub.repairs.has_replaced_clones() => {
+                pg.with_local_clones(env, whole, |clone| self.scrub.may_repair_from(soid, clone, pg.whoami))
+            }
+            Reuse::Repaired | Reuse::Nothing => whole,
         };
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let transfer = Transfer { info, progress, awaited: 0 };
@@ -104,7 +119,7 @@ impl Primary {
         let is_last = push.after_progress.is_complete();
         if is_last && !(pg.still_shared(env, &next.info) && pg.take_rest_from_old_copy(env, &mut next.info)) {
             self.stop_transfer(pg, &soid);
-            if !self.start_pull(pg, env, &soid, version, false) {
+            if !self.start_pull(pg, env, &soid, version, Reuse::Nothing) {
                 self.give_up(pg, env, &soid);
             }
             return;

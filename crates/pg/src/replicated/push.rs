@@ -202,7 +202,8 @@ impl Replica {
                 pg.refuse_object(env, from, push.soid);
                 continue;
             }
-            if !pg.has_old_copies(env, &push.recovery_info) {
+            let is_first_or_last = push.before_progress.first || push.after_progress.is_complete();
+            if is_first_or_last && !pg.has_old_copies(env, &push.recovery_info) {
                 // Our log may be shorter than the primary's, or this push may be a repeated one.
                 pg.refuse_object(env, from, push.soid);
                 continue;

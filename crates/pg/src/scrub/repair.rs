@@ -18,6 +18,7 @@ use crate::bad_copies::BadCopies;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::primary::Primary;
+use crate::replicated::Reuse;
 
 /// The number of objects with a bad snapset that are logged.
 const SNAPSETS_LOGGED_MAX: usize = 10;
@@ -81,6 +82,9 @@ impl Primary {
         if !self.scrub.repairs.take_due(env.now.mono) || !self.serves(pg) {
             return;
         }
+        for (soid, chosen) in self.scrub.repairs.take_unrecorded() {
+            self.record_chosen(pg, env, &soid, &chosen);
+        }
         for (head, since) in self.scrub.repairs.take_stale_overlaps() {
             self.clear_overlaps(pg, env, head, since);
         }
@@ -142,7 +146,7 @@ impl Primary {
         let Some(repair) = self.scrub.repairs.in_progress(soid) else { return };
         if !self.missing_loc.is_unfound(soid) {
             let need = pg.missing.get(soid).map(|item| item.need);
-            if need.is_some_and(|need| self.start_pull(pg, env, soid, need, false)) {
+            if need.is_some_and(|need| self.start_pull(pg, env, soid, need, Reuse::Repaired)) {
                 return;
             }
         } else if !repair.copies.is_delete {

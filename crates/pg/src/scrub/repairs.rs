@@ -145,11 +145,14 @@ pub(crate) struct Repairs {
     replaced_clones: BTreeMap<HObject, Vec<OsdId>>,
     /// Heads whose overlaps have yet to be cleared, and from which snapshot on.
     stale_overlaps: BTreeMap<HObject, SnapId>,
+    /// Chosen copies that have replaced the others, but are not in the log yet.
+    unrecorded: BTreeMap<HObject, ChosenCopy>,
 }
 
 impl Repairs {
     pub fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.in_progress.is_empty() && self.stale_overlaps.is_empty()
+        let has_writes = !self.stale_overlaps.is_empty() || !self.unrecorded.is_empty();
+        self.queue.is_empty() && self.in_progress.is_empty() && !has_writes
     }
 
     pub fn is_queued(&self, soid: &HObject) -> bool {
@@ -224,6 +227,16 @@ impl Repairs {
 
     pub fn take_stale_overlaps(&mut self) -> BTreeMap<HObject, SnapId> {
         std::mem::take(&mut self.stale_overlaps)
+    }
+
+    /// A choice that cannot be recorded now is tried again later.
+    pub fn postpone_choice(&mut self, soid: HObject, chosen: ChosenCopy, now: Duration) {
+        self.unrecorded.insert(soid, chosen);
+        self.next_start.get_or_insert(now + RETRY);
+    }
+
+    pub fn take_unrecorded(&mut self) -> BTreeMap<HObject, ChosenCopy> {
+        std::mem::take(&mut self.unrecorded)
     }
 
     pub fn started(&mut self, repair: Repair) {

@@ -14,7 +14,7 @@ use super::snapsets::CorrectedSnapset;
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
-use crate::object::{Lock, ObjectContext};
+use crate::object::Lock;
 use crate::ops::{self, OpEnv, WriteSet};
 use crate::primary::Primary;
 
@@ -116,13 +116,13 @@ impl Primary {
     /// All copies now equal the one that the operator chose, so the object's info must match it. This needs a new version,
     /// because the log may have a later write that no copy has.
     pub(super) fn record_chosen(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, chosen: &ChosenCopy) {
-        let is_it = |c: &ObjectContext| c.obs.exists && c.obs.oi.version == chosen.version;
-        pg.contexts.forget(soid);
-        if !pg.contexts.load(env.store, pg.coll(), soid).is_ok_and(|c| is_it(c)) {
-            return;
+        let head = soid.head();
+        if self.missing_loc.needs(soid).is_some() || pg.contexts.is_locked(&head) {
+            return self.scrub.repairs.postpone_choice(soid.clone(), chosen.clone(), env.now.mono);
         }
+        pg.contexts.forget(soid);
         // If this fails, the next scrub reports the object again.
-        let _ = self.write_internally(pg, env, &soid.head(), |op_env| ops::record_chosen(op_env, soid, chosen));
+        let _ = self.write_internally(pg, env, &head, |op_env| ops::record_chosen(op_env, soid, chosen));
     }
 
     /// A chosen copy may differ from its neighbours in ranges that the snapset calls shared, and recovery would build one
