@@ -568,7 +568,7 @@ impl Primary {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
-        if op.access.write && self.backfill.is_awaited(&head) {
+        if op.access.write && self.backfill.is_awaited(&head) || self.scrub.repairs.awaits_lock(&head) {
             op.delayed(env.now, "waiting for rw locks");
             return pg.waiting.for_lock.entry(head).or_default().push(op);
         }
@@ -674,7 +674,7 @@ impl Primary {
         // What a client's write would wait for.
         let absent = pg.missing.contains(head) || self.recovery.is_settling(head);
         let whole = !absent && self.missing_loc.needs(head).is_none();
-        let taken = self.scrub.blocks(head) || self.backfill.is_awaited(head);
+        let taken = self.scrub.blocks(head) || self.backfill.is_awaited(head) || self.scrub.repairs.awaits_lock(head);
         if !self.serves(pg) || !whole || taken || !pg.contexts.try_lock(head, Lock::Write) {
             return false;
         }

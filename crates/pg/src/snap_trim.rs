@@ -304,7 +304,7 @@ impl Primary {
             let head = clone.head();
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.
             let yields = !in_flight.is_empty() && pg.waiting.is_lock_wanted(&head);
-            if yields || !pg.contexts.try_lock(&head, Lock::Write) {
+            if yields || self.scrub.repairs.awaits_lock(&head) || !pg.contexts.try_lock(&head, Lock::Write) {
                 locked = Some(head);
                 break;
             }

@@ -205,9 +205,9 @@ impl Scrub {
         }
     }
 
-    /// The requested scrub that the end of the interval interrupts.
+    /// The requested scrub that the end of the interval interrupts, or the repair that was to follow.
     pub fn interrupted(&self) -> Option<Kind> {
-        self.run.as_ref().map(|r| r.kind).filter(|k| k.requested)
+        self.run.as_ref().map(|r| r.kind).filter(|k| k.requested).or(self.scrub_again.then_some(Kind::REPAIR))
     }
 
     /// For `pg query`.

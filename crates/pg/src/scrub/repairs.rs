@@ -235,6 +235,12 @@ impl Repairs {
         self.next_start.get_or_insert(now + RETRY);
     }
 
+    /// Whether a choice waits for the lock of this head. Nobody else may take it first: a write would be based on an info
+    /// that does not match the chosen copy.
+    pub fn awaits_lock(&self, head: &HObject) -> bool {
+        self.unrecorded.keys().any(|soid| soid.is_same_family(head))
+    }
+
     pub fn take_unrecorded(&mut self) -> BTreeMap<HObject, ChosenCopy> {
         std::mem::take(&mut self.unrecorded)
     }
