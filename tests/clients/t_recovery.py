@@ -1,0 +1,114 @@
+"""An OSD that returns gets only the data that has changed, and keeps the rest in its store."""
+import os
+import random
+
+import rados
+from cluster import Cluster, run
+
+TESTS = []
+BLOCK = 4096
+#: The last block is not full.
+SIZE = (2 << 20) + 1000
+
+
+def test(f):
+    f.own_cluster = True
+    TESTS.append(f)
+    return f
+
+
+def content(seed: str, size: int) -> bytes:
+    """Compressible data in which no two blocks are equal."""
+    rng = random.Random(seed)
+    return b''.join(rng.randbytes(64) * (BLOCK // 64) for _ in range(size // BLOCK + 1))[:size]
+
+
+def pgs(c: Cluster) -> list[dict]:
+    return c.json('pg', 'ls')['pg_stats']
+
+
+def total(c: Cluster, counter: str) -> int:
+    return sum(pg['stat_sum'][counter] for pg in pgs(c))
+
+
+def assert_copies_are_intact(c: Cluster) -> None:
+    before = {pg['pgid']: pg['last_deep_scrub_stamp'] for pg in pgs(c)}
+    for pgid in before:
+        c.ask('pg', 'deep-scrub', pgid)
+    c.wait('deep scrubs', lambda: all(pg['last_deep_scrub_stamp'] != before[pg['pgid']] for pg in pgs(c)), 120)
+    assert total(c, 'num_scrub_errors') == 0, c.ceph('log', 'last', '20').text
+
+
+def damage_block(c: Cluster, osd: int, data: bytes) -> None:
+    """Flips a bit in the block of a stopped OSD that begins with this data."""
+    with open(os.path.join(c.dir, f'osd.{osd}', 'store', 'block'), 'r+b') as f:
+        at = 0
+        while True:
+            at = os.lseek(f.fileno(), at, os.SEEK_DATA)
+            if os.pread(f.fileno(), len(data), at) == data:
+                os.pwrite(f.fileno(), bytes([data[0] ^ 1]), at)
+                return
+            at += BLOCK
+
+
+@test
+def changed_ranges_are_recovered_in_plain_and_compressed_pools(t):
+    with Cluster(t.binary) as c, rados.Rados(conffile=c.conf) as client:
+        for pool in ('plain', 'compressed'):
+            c.pool(pool, pgs=8)
+        c.ask('osd', 'pool', 'set', 'compressed', 'compression_mode', 'force')
+        c.wait_clean()
+        ios = [client.open_ioctx(pool) for pool in ('plain', 'compressed')]
+        old = {f'o{n}': content(f'o{n}', SIZE) for n in range(16)}
+        for io in ios:
+            for name, data in old.items():
+                io.write_full(name, data)
+        # It pulls the objects of the PGs that it leads, and the others are pushed to it.
+        away = pgs(c)[0]['acting_primary']
+        assert any(pg['acting_primary'] != away for pg in pgs(c))
+        c.kill(f'osd.{away}')
+
+        new = {}
+        for io in ios:
+            for n, (name, data) in enumerate(old.items()):
+                if n == len(old) // 2:
+                    io.create_snap('s')
+                changed = bytearray(data)
+                for off in (100, 300_000 + n, 1_000_000):
+                    io.write(name, b'x' * 5000, off)
+                    changed[off:off + 5000] = b'x' * 5000
+                if n % 2:
+                    io.trunc(name, SIZE - 100_000)
+                    del changed[SIZE - 100_000:]
+                io.append(name, b'end')
+                new[name] = bytes(changed) + b'end'
+        c.start(f'osd.{away}')
+        c.wait_clean()
+
+        assert_copies_are_intact(c)
+        assert 0 < total(c, 'num_bytes_recovered') < len(ios) * len(old) * SIZE // 20
+        for io in ios:
+            assert all(io.read(name, 2 * SIZE) == data for name, data in new.items())
+            io.set_read(io.lookup_snap('s').snap_id)
+            assert io.read('o15', 2 * SIZE) == old['o15']
+        c.stop(f'osd.{away}')
+        checked = run([c.binary, 'store', 'fsck', '--dir', os.path.join(c.dir, f'osd.{away}')])
+        assert checked.rc == 0, checked
+
+
+@test
+def an_unreadable_last_block_is_replaced_when_a_part_of_it_has_changed(t):
+    with Cluster(t.binary) as c, rados.Rados(conffile=c.conf) as client:
+        c.pool('p', pgs=1)
+        c.wait_clean()
+        io, data = client.open_ioctx('p'), content('o', SIZE)
+        io.write_full('o', data)
+        replica = pgs(c)[0]['acting'][1]
+        c.stop(f'osd.{replica}')
+        damage_block(c, replica, data[SIZE - SIZE % BLOCK:])
+        io.write('o', b'x', SIZE - 1)
+        c.start(f'osd.{replica}')
+        c.wait_clean()
+
+        assert_copies_are_intact(c)
+        assert 0 < total(c, 'num_bytes_recovered') <= BLOCK
