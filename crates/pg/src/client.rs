@@ -184,6 +184,8 @@ pub(crate) struct Waiting {
     // Accessed by key, or sorted: the order of a map never matters.
     for_object: HashMap<HObject, OpQueue>,
     for_lock: HashMap<HObject, OpQueue>,
+    /// The heads whose first op in `for_lock` may be able to run in the PG's next step; see `pipelining`.
+    pub for_step: BTreeSet<HObject>,
     /// Resends of writes that are under way.
     for_commit: BTreeMap<EVersion, Vec<ClientOp>>,
     /// Why ops wait in `for_readable`; shown in the PG's state.
@@ -201,6 +203,22 @@ impl Waiting {
     /// Whether an op waits for the lock on an object.
     pub fn is_lock_wanted(&self, head: &HObject) -> bool {
         self.for_lock.get(head).is_some_and(|ops| !ops.is_empty())
+    }
+
+    /// Whether an op that arrived before this one waits for the lock on its object.
+    fn is_lock_wanted_before(&self, head: &HObject, op: &ClientOp) -> bool {
+        self.for_lock.get(head).and_then(|ops| ops.iter().next()).is_some_and(|first| first.arrival <= op.arrival)
+    }
+
+    pub fn requeue_first_for_lock(&mut self, head: &HObject) {
+        if let Some(op) = self.for_lock.get_mut(head).and_then(OpQueue::pop) {
+            self.ready.push(op);
+        }
+    }
+
+    fn hold_for_lock(&mut self, now: Now, mut op: ClientOp, head: HObject) {
+        op.delayed(now, "waiting for rw locks");
+        self.for_lock.entry(head).or_default().push(op);
     }
 
     /// The clone that an earlier write to this head (a rollback) waits for.
@@ -235,9 +253,12 @@ impl Waiting {
     }
 
     /// The client will repeat this op, so its later ones on the object must not come first. Only those that need a newer map
-    /// are not behind it anyway.
+    /// or the lock are not behind it anyway.
     pub fn drop_later(&mut self, op: &ClientOp) {
-        self.for_map.retain(|o| o.conn != op.conn || o.arrival < op.arrival || o.head() != op.head());
+        let head = op.head();
+        for ops in self.for_lock.get_mut(&head).into_iter().chain([&mut self.for_map]) {
+            ops.retain(|o| o.conn != op.conn || o.arrival < op.arrival || o.head() != head);
+        }
     }
 
     fn iter(&self) -> impl Iterator<Item = &ClientOp> {
@@ -547,9 +568,8 @@ impl Primary {
             return self.serve_op(pg, env, op);
         }
         // It goes behind those that came first, whatever they will have to wait for next.
-        if pg.waiting.is_lock_wanted(&head) || self.trim.awaits(&head) {
-            op.delayed(env.now, "waiting for rw locks");
-            return pg.waiting.for_lock.entry(head).or_default().push(op);
+        if pg.waiting.is_lock_wanted_before(&head, &op) || self.trim.awaits(&head) {
+            return pg.waiting.hold_for_lock(env.now, op, head);
         }
         if absent || op.access.write_ordered() && is_degraded {
             return self.wait_for_object(pg, env, op, head);
@@ -569,14 +589,9 @@ impl Primary {
             return pg.waiting.hold_for_room(op);
         }
         if op.access.write && self.backfill.is_awaited(&head) || self.scrub.repairs.awaits_lock(&head) {
-            op.delayed(env.now, "waiting for rw locks");
-            return pg.waiting.for_lock.entry(head).or_default().push(op);
+            return pg.waiting.hold_for_lock(env.now, op, head);
         }
-        let lock = op.access.lock();
-        if !pg.contexts.try_lock(&head, lock) {
-            op.delayed(env.now, "waiting for rw locks");
-            return pg.waiting.for_lock.entry(head).or_default().push(op);
-        }
+        let Some(lock) = pg.lock_for(env, &op, &head) else { return pg.waiting.hold_for_lock(env.now, op, head) };
         op.trace.mark(env.now, Event::Started);
         self.serve_op(pg, env, ClientOp { lock, ..op });
     }
@@ -602,6 +617,9 @@ impl Primary {
     pub(crate) fn serve_op(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp) {
         let result = pg.with_op_env(Some(self), env, &op, |op_env| ops::execute(op_env, &op.msg));
         match result {
+            Executed::Reply { .. } | Executed::Blocked(_) | Executed::Drop if op.follows_writes() => {
+                self.wait_until_free(pg, env, op);
+            }
             Executed::Reply { reply, effects, read } => {
                 self.unlock(pg, &mut op);
                 let sum = &mut pg.info.stats.stats.sum;
@@ -616,6 +634,7 @@ impl Primary {
                 match self.check_space(pg, env, &op, &ws.txn) {
                     Admission::Admit => (),
                     Admission::Wait => return self.wait_for_room(pg, env, op),
+                    Admission::Refuse if op.follows_writes() => return self.wait_until_free(pg, env, op),
                     Admission::Refuse => {
                         self.unlock(pg, &mut op);
                         return pg.reply_error(env, op, -ENOSPC);
@@ -624,6 +643,7 @@ impl Primary {
                 let reqid = op.reqid;
                 op.prefetched.clear();
                 op.copied = None;
+                pg.let_writes_follow(&mut op);
                 self.submit_write(pg, env, Some(op), reqid, *ws);
             }
             Executed::Blocked(Blocked::Missing(soid)) => self.wait_for_object(pg, env, op, soid),
@@ -643,6 +663,13 @@ impl Primary {
         if pg.watches.take_unchecked() {
             self.drop_shut_out_watches(pg, env);
         }
+    }
+
+    /// The op has joined earlier writes, and cannot go on until they have committed.
+    fn wait_until_free(&mut self, pg: &mut PgCopy, env: &Env, mut op: ClientOp) {
+        self.unlock(pg, &mut op);
+        let head = op.head();
+        pg.waiting.hold_for_lock(env.now, op, head);
     }
 
     fn wait_for_room(&mut self, pg: &mut PgCopy, env: &Env, mut op: ClientOp) {
@@ -950,5 +977,19 @@ fn drop_op(env: &mut Env, op: &ClientOp) {
 pub(crate) fn send_to_clients(env: &mut Env, sends: Vec<(ConnId, Message)>) {
     for (conn, msg) in sends {
         env.out.push(PgOutput::ToClient { conn, msg, after: None });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backoff_drops_the_later_ops_of_its_client_that_wait_for_the_lock() {
+        let (head, mut waiting) = (HObject::default(), Waiting::default());
+        let op = |conn, arrival| ClientOp { conn: ConnId(conn), arrival, ..ClientOp::own(&head) };
+        waiting.for_lock.insert(op(1, 0).head(), [op(1, 1), op(1, 3), op(2, 4)].into_iter().collect());
+        waiting.drop_later(&op(1, 2));
+        assert_eq!(waiting.iter().map(|op| op.arrival).collect::<Vec<_>>(), [1, 4]);
     }
 }

@@ -32,10 +32,12 @@ pub enum Bug {
     IgnoredSpace,
     /// Recovery sends only the last change of the data that an old copy lacks.
     ForgottenChange,
+    /// A write reads its object before the store shows the write that it follows.
+    LostUpdate,
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 14] = [
+    pub const ALL: [(&str, Self); 15] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -50,6 +52,7 @@ impl Bug {
         ("forgotten-watch", Self::ForgottenWatch),
         ("ignored-space", Self::IgnoredSpace),
         ("forgotten-change", Self::ForgottenChange),
+        ("lost-update", Self::LostUpdate),
     ];
 }
 

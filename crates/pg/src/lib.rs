@@ -58,6 +58,7 @@ mod peering;
 mod perf_groups;
 mod persist;
 mod pg;
+mod pipelining;
 mod primary;
 mod query;
 mod reads;

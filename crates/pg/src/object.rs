@@ -48,7 +48,7 @@ impl ObjectContext {
 
 /// How an op must be ordered against others on its object (Ceph: `RWState`). Writes are pipelined. Reads wait for
 /// writes that have not committed everywhere, so that none sees what may yet be lost; so does a write that depends on
-/// data that it reads.
+/// data that it reads, unless it can follow them (`crate::pipelining`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lock {
     None,
@@ -205,6 +205,18 @@ impl ObjectContexts {
             self.drop_idle();
         }
         free
+    }
+
+    /// Turns the exclusive lock on an object into a lock for writing.
+    pub fn share_with_writers(&mut self, soid: &HObject) {
+        let slot = self.slots.get_mut(soid).expect("a locked object has a slot");
+        assert_eq!(slot.rw, RwState::Exclusive);
+        slot.rw = RwState::Writers(1);
+    }
+
+    /// Whether the object is locked by writes that others may join.
+    pub fn has_writers(&self, soid: &HObject) -> bool {
+        self.slots.get(soid).is_some_and(|s| matches!(s.rw, RwState::Writers(_)))
     }
 
     /// Whether an op holds a lock on the object.

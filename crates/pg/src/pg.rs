@@ -241,9 +241,10 @@ impl Pg {
         self.step(env);
     }
 
-    /// Continues background work (trimming, scrubs). Whether there is more.
+    /// Continues work that needs no input (queues of writes, trimming, scrubs). Whether there is more.
     pub fn step(&mut self, env: &mut Env) -> bool {
         self.run_ready(env);
+        self.step_lock_queues(env);
         let more = match &mut self.role {
             Role::Primary(p) => p.trim_some(&mut self.pg, env),
             Role::Replica(_) | Role::Deleting(_) => false,
@@ -252,13 +253,13 @@ impl Pg {
         let more = more | self.step_scrub(env);
         self.run_ready(env);
         self.finish(env);
-        more
+        more || self.has_lock_queues_to_step()
     }
 
     /// Whether [`Pg::step`] would do something now.
     pub fn runnable(&self, now: node::Now) -> bool {
         match &self.role {
-            Role::Primary(p) => p.trim.is_runnable(now) || p.scrub.is_runnable(now),
+            Role::Primary(p) => p.trim.is_runnable(now) || p.scrub.is_runnable(now) || self.has_lock_queues_to_step(),
             Role::Replica(r) => r.scrub.is_runnable(),
             Role::Deleting(_) | Role::Failed => false,
         }

@@ -174,8 +174,21 @@ impl SimClient {
             } else {
                 self.some_op(&mix)
             };
-            self.start_op(now, pool, &format!("hot-{object}"), op);
+            let name = format!("hot-{object}");
+            self.start_op(now, pool, &name, op);
+            if mix.calls && !deleting && self.rng.percent(5) {
+                self.start_burst(now, &mix, pool, &name);
+            }
             self.think_until = now.mono + Duration::from_micros(self.rng.below(mix.think.as_micros() as u64 + 1));
+        }
+    }
+
+    /// Calls that queue up behind a read, and so become ready at the same moment.
+    fn start_burst(&mut self, now: Now, mix: &Mix, pool: PoolId, name: &str) {
+        self.start_op(now, pool, name, vec![Action::ReadAll]);
+        for _ in 0..3 {
+            let call = self.some_call(mix);
+            self.start_op(now, pool, name, call);
         }
     }
 

@@ -20,6 +20,8 @@ pub struct Access {
     pub rw_ordered: bool,
     /// Needs data from another OSD first. No later op may overtake it meanwhile.
     pub copies: bool,
+    /// Watches or notifies. That takes effect only when it has committed.
+    pub watches: bool,
     /// The client accepts positive results and per-op data from writes.
     pub returnvec: bool,
 }
@@ -54,6 +56,7 @@ impl Access {
     }
 
     fn add(&mut self, op: &OsdOp) -> Result<(), Errno> {
+        self.watches |= matches!(op.args, OpArgs::Watch { .. } | OpArgs::Notify { .. });
         match op.args {
             OpArgs::Cls { .. } => {
                 let method = Call::parse(op)?.method;
@@ -84,6 +87,11 @@ impl Access {
     /// Whether the op waits for earlier writes and for degraded objects.
     pub fn write_ordered(&self) -> bool {
         self.write || self.cache || self.rw_ordered
+    }
+
+    /// Whether it is a write that depends on what it reads, and on nothing but its object.
+    pub fn is_pipelined_update(&self) -> bool {
+        self.read && self.write && !(self.copies || self.watches || self.cache || self.pg_op)
     }
 
     /// The lock that the op needs. A read holds it until it is done, a write until all members have committed.

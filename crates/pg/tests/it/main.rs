@@ -112,6 +112,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["send", "take", name] => {
             c.send_op(primary, name, take());
         }
+        ["send", "swap", name, old, new] => {
+            c.send_op(primary, name, cluster::swap(old, new));
+        }
         // Whether the client has yet to read what it was sent.
         ["client_is_late", on] => c.client_is_late = *on == "on",
         ["send", "append", name, text] => {
@@ -568,6 +571,7 @@ cases!(
     peering,
     recovery,
     old_copy,
+    pipelining,
     splitting,
     lease,
     lost,

@@ -103,6 +103,12 @@ fn a_change_that_recovery_leaves_out_is_found() {
 }
 
 #[test]
+fn a_lost_update_is_found() {
+    let found = found(Bug::LostUpdate, 1..30).expect("it is found");
+    assert!(found.contains("no valid order"), "{found}");
+}
+
+#[test]
 fn a_deletion_that_leaves_nothing_to_snapshots_is_found() {
     found(Bug::SkippedClone, 3..30).expect("it is found");
 }

@@ -218,6 +218,12 @@ pub fn take() -> Vec<OsdOp> {
     [get(), remove()].concat()
 }
 
+/// Replaces the object's data if it begins with `old`.
+pub fn swap(old: &str, new: &str) -> Vec<OsdOp> {
+    let compare = OsdOp::extent(op::CMPEXT, 0, old.len() as u64, Bytes::from(old.to_owned()));
+    [vec![compare], put(new)].concat()
+}
+
 pub fn append(text: &str) -> Vec<OsdOp> {
     let data = Bytes::from(text.to_owned());
     vec![OsdOp::extent(op::APPEND, 0, data.len() as u64, data)]
