@@ -13,7 +13,6 @@ use sorted::{SortedMap, SortedSet};
 use types::{EVersion, Epoch, HObject, LogEntry, ObjectStatSum, OsdId, PastIntervals, PgInfo, PgPool, SpgId, UTime};
 
 use crate::backoff::Backoffs;
-use crate::client::Waiting;
 use crate::env::Env;
 use crate::interval::{UpActing, members};
 use crate::lease::Leases;
@@ -29,6 +28,7 @@ use crate::scrub;
 use crate::snap_map::SnapMap;
 use crate::state_history::StateHistory;
 use crate::stats::Published;
+use crate::waiting::Waiting;
 use crate::watch::Watches;
 
 /// What is to be done when a transaction has committed. `reset` says of which interval it is.

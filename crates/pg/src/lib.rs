@@ -82,6 +82,7 @@ mod split;
 mod state_history;
 mod stats;
 pub mod track;
+mod waiting;
 pub mod watch;
 
 pub use client::waiting_op;

@@ -1,0 +1,140 @@
+//! The lists in which clients' ops wait, one for each reason. [`client`](crate::client) decides where an op goes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use foldhash::HashMap;
+use node::Now;
+use types::{EVersion, HObject};
+
+use crate::client::ClientOp;
+use crate::op_queue::OpQueue;
+
+#[derive(Debug, Default)]
+pub(crate) struct Waiting {
+    /// To be tried, or retried, at once.
+    pub ready: OpQueue,
+    pub for_map: OpQueue,
+    /// For the PG to be active.
+    pub for_active: OpQueue,
+    /// For a new lease, or for the end of another primary's.
+    pub for_readable: OpQueue,
+    /// For the end of a chunk of a scrub.
+    pub for_scrub: OpQueue,
+    /// For space on some disk; see `space`.
+    pub for_room: OpQueue,
+    // Accessed by key, or sorted: the order of a map never matters.
+    pub for_object: HashMap<HObject, OpQueue>,
+    pub for_lock: HashMap<HObject, OpQueue>,
+    /// The heads whose first op in `for_lock` may be able to run in the PG's next step; see `pipelining`.
+    pub for_step: BTreeSet<HObject>,
+    /// Resends of writes that are under way.
+    pub for_commit: BTreeMap<EVersion, Vec<ClientOp>>,
+    /// Why ops wait in `for_readable`; shown in the PG's state.
+    pub laggy: bool,
+    pub wait: bool,
+    last_arrival: u64,
+}
+
+impl Waiting {
+    pub fn next_arrival(&mut self) -> u64 {
+        self.last_arrival += 1;
+        self.last_arrival
+    }
+
+    /// Whether an op waits for the lock on an object.
+    pub fn is_lock_wanted(&self, head: &HObject) -> bool {
+        self.for_lock.get(head).is_some_and(|ops| !ops.is_empty())
+    }
+
+    /// Whether an op that arrived before this one waits for the lock on its object.
+    pub fn is_lock_wanted_before(&self, head: &HObject, op: &ClientOp) -> bool {
+        self.for_lock.get(head).and_then(|ops| ops.iter().next()).is_some_and(|first| first.arrival <= op.arrival)
+    }
+
+    pub fn requeue_first_for_lock(&mut self, head: &HObject) {
+        if let Some(op) = self.for_lock.get_mut(head).and_then(OpQueue::pop) {
+            self.ready.push(op);
+        }
+    }
+
+    pub fn hold_for_lock(&mut self, now: Now, mut op: ClientOp, head: HObject) {
+        op.delayed(now, "waiting for rw locks");
+        self.for_lock.entry(head).or_default().push(op);
+    }
+
+    /// The clone that an earlier write to this head (a rollback) waits for.
+    pub fn clone_awaited(&self, head: &HObject) -> Option<&HObject> {
+        let mut clones = self.for_object.iter().filter(|(soid, _)| !soid.is_head() && soid.head() == *head);
+        let by_write = |ops: &OpQueue| ops.iter().any(|op| op.access.write_ordered());
+        clones.find(|(_, ops)| by_write(ops)).map(|(soid, _)| soid)
+    }
+
+    /// All of them but those that wait for a map or a commit.
+    pub fn take_all(&mut self) -> OpQueue {
+        let by_object = self.for_object.drain().chain(self.for_lock.drain()).flat_map(|(_, ops)| ops);
+        let mut all: OpQueue = by_object.collect();
+        let others = [&mut self.for_scrub, &mut self.for_room, &mut self.ready, &mut self.for_readable];
+        others.into_iter().chain([&mut self.for_active]).for_each(|ops| all.append(ops));
+        all
+    }
+
+    /// Whether an op has to wait behind those that wait for room: a write always, a read behind its object's writes.
+    pub fn is_room_awaited(&self, op: &ClientOp) -> bool {
+        let of_object = |other: &ClientOp| other.msg.hobj.head() == op.msg.hobj.head();
+        op.access.write && self.any_for_room() || self.for_room.iter().any(of_object)
+    }
+
+    pub fn hold_for_room(&mut self, mut op: ClientOp) {
+        op.share.release();
+        self.for_room.push(op);
+    }
+
+    pub fn any_for_room(&self) -> bool {
+        !self.for_room.is_empty()
+    }
+
+    /// The client will repeat this op, so its later ones on the object must not come first. Only those that need a newer map
+    /// or the lock are not behind it anyway.
+    pub fn drop_later(&mut self, op: &ClientOp) {
+        let head = op.head();
+        for ops in self.for_lock.get_mut(&head).into_iter().chain([&mut self.for_map]) {
+            ops.retain(|o| o.conn != op.conn || o.arrival < op.arrival || o.head() != head);
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &ClientOp> {
+        let queues = [&self.ready, &self.for_map, &self.for_active, &self.for_readable, &self.for_scrub].into_iter();
+        let queues = queues.chain([&self.for_room]).chain(self.for_object.values()).chain(self.for_lock.values());
+        queues.flat_map(OpQueue::iter).chain(self.for_commit.values().flatten())
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut ClientOp> {
+        let queues = [&mut self.ready, &mut self.for_map, &mut self.for_active, &mut self.for_readable].into_iter();
+        let queues = queues.chain([&mut self.for_scrub, &mut self.for_room]);
+        let queues = queues.chain(self.for_object.values_mut()).chain(self.for_lock.values_mut());
+        queues.flat_map(OpQueue::iter_mut).chain(self.for_commit.values_mut().flatten())
+    }
+
+    pub fn retain(&mut self, keep: impl Fn(&ClientOp) -> bool) {
+        let queues = [&mut self.ready, &mut self.for_map, &mut self.for_active, &mut self.for_readable];
+        queues.into_iter().chain([&mut self.for_scrub, &mut self.for_room]).for_each(|l| l.retain(&keep));
+        self.for_object.values_mut().chain(self.for_lock.values_mut()).for_each(|l| l.retain(&keep));
+        self.for_commit.values_mut().for_each(|l| l.retain(&keep));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::ConnId;
+
+    use super::*;
+
+    #[test]
+    fn a_backoff_drops_the_later_ops_of_its_client_that_wait_for_the_lock() {
+        let (head, mut waiting) = (HObject::default(), Waiting::default());
+        let op = |conn, arrival| ClientOp { conn: ConnId(conn), arrival, ..ClientOp::own(&head) };
+        waiting.for_lock.insert(op(1, 0).head(), [op(1, 1), op(1, 3), op(2, 4)].into_iter().collect());
+        waiting.drop_later(&op(1, 2));
+        assert_eq!(waiting.iter().map(|op| op.arrival).collect::<Vec<_>>(), [1, 4]);
+    }
+}
