@@ -80,7 +80,7 @@ impl Overlay {
         !self.drops.is_empty() && key::parse_numbered(key).is_some_and(|(id, _)| self.drops.contains(&(table, id)))
     }
 
-    /// The rows of a table, in the order in which they were first changed.
+    /// The rows of a table, in no particular order.
     pub fn rows(&self, table: Table) -> impl Iterator<Item = Row<'_>> {
         self.rows[table as usize].unsorted().filter(move |(key, _)| !self.is_dropped(table, key))
     }
@@ -100,12 +100,15 @@ impl Overlay {
         self.drops.iter().filter(move |(t, _)| *t == table).map(|(_, id)| *id)
     }
 
-    /// Adds the changes of a later transaction.
-    fn merge(&mut self, later: &Self) {
+    /// Sets or removes all these rows.
+    pub fn set_all(&mut self, table: Table, mut rows: RowMap) {
+        self.rows[table as usize].absorb(&mut rows);
+    }
+
+    /// Adds the changes of a later transaction, which must be cleared before they are used again.
+    fn merge(&mut self, later: &mut Self) {
         self.drops.extend(&later.drops);
-        for table in Table::ALL {
-            later.rows(table).for_each(|(key, value)| self.set(table, key, value));
-        }
+        self.rows.iter_mut().zip(&mut later.rows).for_each(|(rows, later)| rows.absorb(later));
         self.taken.extend(&later.taken);
         self.freed.extend(&later.freed);
         self.space.merge(&later.space);
@@ -135,8 +138,8 @@ impl Layers {
         Self { active, frozen, base, present: None, base_ids: u64::MAX, scanned: Mutex::default() }
     }
 
-    /// Adds the changes of a transaction.
-    pub fn merge(&mut self, changes: &Overlay) {
+    /// Adds the changes of a transaction, which must be cleared before they are used again.
+    pub fn merge(&mut self, changes: &mut Overlay) {
         if let Some(present) = &mut self.present {
             changes.rows(Table::Object).filter(|(_, row)| row.is_some()).for_each(|(key, _)| present.insert(key));
         }

@@ -60,7 +60,6 @@ pub struct RowMap {
     blocks: Vec<Vec<u8>>,
     /// Their size without the free space in the last one.
     stored: usize,
-    /// In the order in which the keys were first set.
     places: Vec<Place>,
     /// With the hash of each key, so that growing the table reads none of them.
     by_hash: HashTable<(u32, RowId)>,
@@ -133,7 +132,22 @@ impl RowMap {
         };
     }
 
-    /// All rows, in the order in which their keys were first set.
+    /// Adds the rows of `later`, which replace those with the same key. What is left in `later` is unspecified.
+    pub fn absorb(&mut self, later: &mut Self) {
+        if later.stored <= self.stored.max(BLOCK_MAX) {
+            return later.unsorted().for_each(|(key, value)| self.set(key, value));
+        }
+        // A copy of the larger map would double the memory that a huge transaction takes.
+        std::mem::swap(self, later);
+        for (key, value) in later.unsorted() {
+            let hash = self.hash(key);
+            if self.find(hash, key).is_none() {
+                self.add(hash, key, value);
+            }
+        }
+    }
+
+    /// All rows, in no particular order.
     pub fn unsorted(&self) -> impl Iterator<Item = Row<'_>> {
         (0..self.places.len() as RowId).map(|id| self.row(id))
     }
@@ -282,6 +296,30 @@ mod tests {
             let mut expected: Vec<_> = map.unsorted().collect();
             expected.sort_unstable();
             assert!(map.sorted_from(&[]).eq(expected), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn later_rows_replace_earlier_ones_and_a_larger_map_is_not_copied() {
+        // Every third row is a removal.
+        let rows = |count: u32, fill: u8| -> BTreeMap<_, _> {
+            let keys = (0..count).map(|n| n * u32::from(fill));
+            keys.map(|n| (n.to_be_bytes(), (n / u32::from(fill) % 3 > 0).then_some([fill; 20]))).collect()
+        };
+        let map_of = |rows: &BTreeMap<[u8; 4], Option<[u8; 20]>>| {
+            let mut map = RowMap::default();
+            rows.iter().for_each(|(key, value)| map.set(key, value.as_ref().map(|v| &v[..])));
+            map
+        };
+        for (before, after) in [(0, 5), (5, 5), (900, 300), (300, 900), (0, 900)] {
+            let (mut model, added) = (rows(before, 2), rows(after, 5));
+            let (mut map, mut later) = (map_of(&model), map_of(&added));
+            let place = later.key(0).as_ptr();
+            map.absorb(&mut later);
+            assert_eq!(map.key(0).as_ptr() == place, after == 900);
+            model.extend(added);
+            assert!(map.sorted_from(&[]).eq(model.iter().map(|(key, v)| (&key[..], v.as_ref().map(|v| &v[..])))));
+            assert!(model.iter().all(|(key, v)| map.get(key) == Some(v.as_ref().map(|v| &v[..]))));
         }
     }
 

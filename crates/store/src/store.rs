@@ -429,7 +429,7 @@ impl Store {
         let pieces = record.pieces.iter().chain(&staged.direct);
         shared.lock_pending().extend(pieces.map(|p| (p.phys, p.clone())));
         staged.fill_caches(shared, changes);
-        let changes = &changes.overlay;
+        let changes = &mut changes.overlay;
         let freed: u64 = changes.freed.iter().map(|(_, n)| n).sum();
         state.pending_free += freed;
         if !staged.direct.is_empty() {

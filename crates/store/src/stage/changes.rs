@@ -26,6 +26,8 @@ impl Default for Changes {
 impl Changes {
     /// An encoder that has held more gives up its memory.
     const ENCODER_MAX: usize = 64 << 10;
+    /// Changes that take this much memory have an encoding of more than that.
+    const RESERVE_FROM: usize = 4 << 20;
 
     /// Sets a row to the encoding of a value, or removes it.
     pub(super) fn put(&mut self, table: Table, key: &[u8], value: Option<&impl Encode>) {
@@ -46,6 +48,11 @@ impl Changes {
     /// As the log has them.
     pub fn encode(&mut self, next_id: u64) -> Bytes {
         self.encoder.clear();
+        // A buffer that grows is copied each time. What is reserved and not written takes no memory.
+        let bytes = self.overlay.mem_bytes();
+        if bytes > Self::RESERVE_FROM {
+            self.encoder.reserve(bytes);
+        }
         encode_meta(&self.overlay, next_id, &mut self.encoder);
         match self.encoder.len() > Self::ENCODER_MAX {
             true => std::mem::replace(&mut self.encoder, Encoder::new(0)).finish(),

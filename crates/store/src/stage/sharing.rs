@@ -1,5 +1,7 @@
 //! Clones, which share the blocks of their source.
 
+use std::ops::ControlFlow;
+
 use os::Coll;
 use types::GHObject;
 
@@ -12,6 +14,7 @@ use crate::kv::Table;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode};
 use crate::owners::{Owners, group_key, place};
 use crate::read::decode_row;
+use crate::row_map::RowMap;
 use crate::space::Counts;
 
 impl Stage<'_> {
@@ -117,7 +120,7 @@ impl Stage<'_> {
             let slot = self.slot(coll, oid)?;
             self.share_chunks(slot, &source, &mut clone)?;
         } else if source.chunked {
-            for (k, row) in self.numbered_rows(Table::Chunk, source.id)? {
+            for (k, row) in self.chunk_rows(source.id)? {
                 let chunk: Chunk = decode_row(Table::Chunk, row.clone())?;
                 self.share(&chunk)?;
                 self.counts += Counts::chunk(&chunk);
@@ -126,9 +129,7 @@ impl Stage<'_> {
         }
         if source.omap_id != 0 {
             clone.omap_id = self.new_id();
-            for (k, value) in self.numbered_rows(Table::Omap, source.omap_id)? {
-                self.changes.set_omap(clone.omap_id, &k[8..], Some(&value));
-            }
+            self.copy_omap(source.omap_id, clone.omap_id)?;
         }
         let slack = self.slack(&clone)?;
         self.count(dest, slack);
@@ -136,9 +137,21 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// All rows of an object or omap number.
-    fn numbered_rows(&mut self, table: Table, id: u64) -> Result<Vec<(Vec<u8>, bytes::Bytes)>> {
-        self.rows(table, &key::numbered(id, &[]), &key::numbered(id + 1, &[]), usize::MAX)
+    /// Copies all rows of an omap to another number.
+    fn copy_omap(&mut self, from: u64, to: u64) -> Result<()> {
+        let (first, end) = (key::numbered(from, &[]), key::numbered(from + 1, &[]));
+        let mut copy = RowMap::default();
+        self.state.layers.scan(Some(&self.changes.overlay), Table::Omap, &first, &end, &mut |k, value| {
+            copy.set(&key::numbered(to, &k[8..]), Some(value));
+            ControlFlow::Continue(())
+        })?;
+        self.changes.overlay.set_all(Table::Omap, copy);
+        Ok(())
+    }
+
+    /// All chunk rows of an object number.
+    fn chunk_rows(&mut self, id: u64) -> Result<Vec<(Vec<u8>, bytes::Bytes)>> {
+        self.rows(Table::Chunk, &key::numbered(id, &[]), &key::numbered(id + 1, &[]), usize::MAX)
     }
 
     /// Makes a range of an object the same as a range of `source`, which may be the same object. Whole blocks are shared,
