@@ -1,12 +1,11 @@
 //! Clients' ops: which are dropped, what each waits for, and in which order they are carried out.
 //!
 //! An op waits in exactly one list of [`Waiting`](crate::waiting::Waiting). When the reason may be gone, the list is moved to
-//! `ready` in order and each op is tried again from the start. (Ceph: `PrimaryLogPG::do_request`,
-//! `do_op`)
+//! `ready` in order and each op is tried again from the start. (Ceph: `PrimaryLogPG::do_request`, `do_op`)
 //!
 //! Invariant: the writes to an object are carried out in the order in which they arrived, whatever each has to wait for.
-//! All lists have that order ([`op_queue`](crate::op_queue)), and no op passes one on its object that waits. Only ops that may use the last
-//! space on a disk do not wait behind those that may not.
+//! All lists have that order ([`op_queue`](crate::op_queue)), and no op passes one on its object that waits. Only ops that
+//! may use the last space on a disk do not wait behind those that may not.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

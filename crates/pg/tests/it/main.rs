@@ -115,6 +115,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["send", "swap", name, old, new] => {
             c.send_op(primary, name, cluster::swap(old, new));
         }
+        // Writes 100 KiB, and fails instead of waiting if there is no space.
+        ["send", "swap", name, old, "big", "full_try"] => {
+            c.op_flags = types::osd_flag::FULL_TRY;
+            c.send_op(primary, name, cluster::swap(old, &"x".repeat(100 << 10)));
+            c.op_flags = 0;
+        }
         // Whether the client has yet to read what it was sent.
         ["client_is_late", on] => c.client_is_late = *on == "on",
         ["send", "append", name, text] => {
@@ -241,6 +247,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.hosts.get_mut(&num(osd)).expect("an OSD").failsafe_full = *on == "on";
             c.with_pg(num(osd), pg::Pg::recheck_space);
             c.settle();
+        }
+        ["free_space", osd, mib] => {
+            c.with_pg(num(osd), |_, env| env.space.set_local((num(mib) as u64) << 20, 1 << 40));
         }
         ["pool_full", on] => {
             let full = types::pool::flag::FULL;
