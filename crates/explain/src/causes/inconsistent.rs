@@ -16,13 +16,18 @@ const COMMANDS_MAX: usize = 2;
 
 pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     for (id, pg) in f.pgs.iter().filter(|(_, pg)| pg.is("inconsistent")) {
-        let damage = Damage {
-            objects: f.inconsistent.get(id).map(Vec::as_slice).unwrap_or_default(),
-            snapsets: f.bad_snapsets.get(id).map(Vec::as_slice).unwrap_or_default(),
-            is_repairing: pg.is("repair"),
-        };
-        found.push(finding(f, *id, pg, &damage));
+        let objects = f.inconsistent.get(id).map(Vec::as_slice).unwrap_or_default();
+        let listed = f.bad_snapsets.get(id).into_iter().flatten();
+        let snapsets: Vec<BadSnapset> = listed.filter(|s| !is_size_of_data(s, objects)).cloned().collect();
+        found.push(finding(f, *id, pg, &Damage { objects, snapsets: &snapsets, is_repairing: pg.is("repair") }));
     }
+}
+
+/// Whether a snapset is listed only because no copy of an object has the size that its info states.
+fn is_size_of_data(snapset: &BadSnapset, objects: &[BadObject]) -> bool {
+    let has_wrong_size = |o: &BadObject| o.bad.iter().flat_map(|c| &c.errors).any(|e| e == "obj_size_info_mismatch");
+    snapset.errors.iter().all(|e| e == "size_mismatch")
+        && objects.iter().any(|o| o.name == snapset.name && o.good.is_empty() && has_wrong_size(o))
 }
 
 /// What the last scrub found in a PG.
@@ -216,6 +221,23 @@ mod tests {
         assert!(starts(&f, id).ends_with("first start the OSDs that are down"));
         f.pgs = [(id, PgFacts::in_state("active+clean+inconsistent".to_owned()))].into();
         assert_eq!(starts(&f, id), "starts within seconds");
+    }
+
+    #[test]
+    fn a_wrong_size_on_all_copies_calls_for_a_choice_and_not_for_a_new_snapset() {
+        let advice = |snapset_error: &str| {
+            let (mut f, id) = (Lab::default().facts(), PgId::new(1, 0));
+            f.spirula = true;
+            f.pgs = [(id, PgFacts::in_state("active+clean+inconsistent".to_owned()))].into();
+            let bad = vec![crate::facts::BadCopy { osd: 1, errors: vec!["obj_size_info_mismatch".to_owned()] }];
+            f.inconsistent.insert(id, vec![BadObject { name: "a".into(), bad, ..BadObject::default() }]);
+            f.bad_snapsets.insert(id, vec![BadSnapset { name: "a".into(), errors: [snapset_error.to_owned()].into() }]);
+            let mut found = Vec::new();
+            find(&f, &mut found);
+            ["keep_copy", "rebuild_snapset"].map(|command| format!("{:?}", found[0].advice).contains(command))
+        };
+        assert_eq!(advice("size_mismatch"), [true, false]);
+        assert_eq!(advice("clone_missing"), [false, true]);
     }
 
     #[test]

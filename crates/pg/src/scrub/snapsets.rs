@@ -20,7 +20,7 @@ use crate::object::{OI_ATTR, SS_ATTR};
 pub(crate) struct Families {
     pub reports: Vec<InconsistentSnapset>,
     pub errors: u32,
-    /// The heads of families with errors.
+    /// The heads of families with errors, except where only an object's data has the wrong size.
     pub bad: BTreeSet<HObject>,
     /// Error messages for the cluster log.
     pub messages: Vec<String>,
@@ -50,7 +50,7 @@ pub(crate) fn check(mode: &str, pgid: PgId, objects: &BTreeMap<HObject, ScrubObj
         families.entry(member.0.head()).or_default().push(member);
     }
     for (head, family) in families {
-        Family { mode, pgid, head, out: &mut found }.check(&family);
+        Family { mode, pgid, head, wrong_sizes: 0, out: &mut found }.check(&family);
     }
     found
 }
@@ -82,6 +82,8 @@ struct Family<'a> {
     mode: &'a str,
     pgid: PgId,
     head: HObject,
+    /// Objects whose size differs from that in their info. Ceph reports them here, but no new snapset helps them.
+    wrong_sizes: u32,
     out: &'a mut Families,
 }
 
@@ -142,7 +144,7 @@ impl Family<'_> {
                 self.out.corrected.push(CorrectedSnapset { head: head.clone(), snapset, errors, clones: bad_clones });
             }
         }
-        if self.out.errors > errors_before {
+        if self.out.errors > errors_before + self.wrong_sizes {
             self.out.bad.insert(head.clone());
         }
         // In Ceph's order: the newest first.
@@ -209,6 +211,7 @@ impl Family<'_> {
                         o.size, oi.size, oi.size
                     );
                     self.error(soid, &words);
+                    self.wrong_sizes += 1;
                     report.errors |= err::SIZE_MISMATCH;
                 }
                 Some(oi)
