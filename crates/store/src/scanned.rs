@@ -58,6 +58,13 @@ impl KnownRange {
         }
     }
 
+    /// Ends the range before the first key that is too many. The beginning stays: that is where a queue has its removed rows.
+    fn shorten(&mut self) {
+        while self.keys.len() > KEYS_MAX {
+            self.to = self.keys.pop_last().expect("it has keys");
+        }
+    }
+
     fn contains(&self, table: Table, key: &[u8]) -> bool {
         self.table == table && *self.from <= *key && *key < *self.to
     }
@@ -94,16 +101,16 @@ impl Scanned {
     pub fn add(&mut self, mut new: KnownRange) {
         let old: Vec<_> = self.0.extract_if(.., |old| old.touches(&new)).collect();
         for mut old in old {
-            new.keys.append(&mut old.keys);
+            // `append` would build the whole set again for each short scan.
+            if old.keys.len() > new.keys.len() {
+                std::mem::swap(&mut old.keys, &mut new.keys);
+            }
+            new.keys.extend(old.keys);
             new.from = old.from.min(new.from);
             new.to = old.to.max(new.to);
             new.has_removals |= old.has_removals;
         }
-        // The beginning stays: that is where a queue has its removed rows.
-        if let Some(end) = new.keys.iter().nth(KEYS_MAX).cloned() {
-            new.keys.split_off(&end);
-            new.to = end;
-        }
+        new.shorten();
         if self.0.len() == RANGES {
             self.0.remove(self.0.iter().position(|range| !range.has_removals).unwrap_or(0));
         }
@@ -117,6 +124,7 @@ impl Scanned {
                 true => _ = range.keys.insert(key.into()),
                 false => range.has_removals |= range.keys.remove(key),
             }
+            range.shorten();
         }
     }
 
@@ -151,6 +159,16 @@ mod tests {
         keys[..2000].iter().for_each(|key| scanned.change(Table::Omap, key.as_bytes(), false));
         (0..2 * RANGES).for_each(|n| scanned.add(range(&format!("{n:02}a"), &format!("{n:02}b"), &[])));
         assert_eq!(scanned.skip(Table::Omap, b"q0000").unwrap(), keys[KEYS_MAX].as_bytes());
+    }
+
+    #[test]
+    fn a_range_does_not_keep_all_keys_that_are_set_in_it() {
+        let mut scanned = Scanned::default();
+        scanned.add(range("a", "z", &[]));
+        let key = |n: usize| format!("q{n:04}").into_bytes();
+        (0..3000).rev().for_each(|n| scanned.change(Table::Omap, &key(n), true));
+        assert_eq!(scanned.keys(Table::Omap, b"a", &key(KEYS_MAX)), Some((0..KEYS_MAX).map(key).collect()));
+        assert_eq!(scanned.keys(Table::Omap, b"a", b"z"), None);
     }
 
     #[test]
