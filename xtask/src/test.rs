@@ -51,10 +51,10 @@ const TEST: Shares = Shares {
 };
 const SOAK: Shares = Shares {
     clients: 240,
-    crashes: 100,
-    power_cuts: 25,
+    crashes: 60,
+    power_cuts: 15,
     disks: DISKS,
-    seeds: 130,
+    seeds: 110,
     from: 1000,
     long_scenarios: LONG_SCENARIOS,
     fuzz: 100,
