@@ -26,7 +26,7 @@ impl Default for Changes {
 impl Changes {
     /// An encoder that has held more gives up its memory.
     const ENCODER_MAX: usize = 64 << 10;
-    /// Changes that take this much memory have an encoding of more than that.
+    /// For changes that take more memory, the buffer is allocated at once.
     const RESERVE_FROM: usize = 4 << 20;
 
     /// Sets a row to the encoding of a value, or removes it.
