@@ -1,7 +1,8 @@
 """Heavy load never blocks the cluster: the short part of `load.py`."""
+import subprocess
 from collections.abc import Callable
 
-from cluster import alone
+from cluster import Cluster, alone
 from load import KIB, MIB, OURS, Scenario, cluster, crowd, paused, play, writers
 from load_clients import Group
 from run import Context
@@ -34,3 +35,33 @@ def writes_go_on_when_a_replica_stood_still(t: Context) -> None:
 @test
 def busy_clients_are_served_beside_many_idle_ones(t: Context) -> None:
     bears(t, crowd(busy=20, idle=200), 2)
+
+
+@test
+def a_repair_ends_soon_beside_busy_clients_and_the_deep_scrub_of_a_pool(t: Context) -> None:
+    with Cluster(t.binary) as c:
+        def pgs(pool: str) -> list[dict]:
+            return c.json('pg', 'ls-by-pool', pool)['pg_stats']
+
+        def scrubbing() -> list[str]:
+            return [pg['pgid'] for pg in pgs('busy') if 'scrubbing' in pg['state']]
+
+        c.pool('damaged', pgs=1)
+        c.pool('busy', pgs=16)
+        c.wait_clean()
+        c.rados('-p', 'damaged', 'bench', 60, 'write', '-b', 4096, '--max-objects', 3000, '--no-cleanup')
+        before = pgs('damaged')[0]
+        bench = ['rados', '-p', 'busy', 'bench', '120', 'write', '-b', '4096', '--no-cleanup']
+        with subprocess.Popen(bench, env=c.env, stdout=subprocess.DEVNULL) as load:
+            try:
+                c.wait('the load', lambda: sum(pg['stat_sum']['num_objects'] for pg in pgs('busy')) > 10_000)
+                c.ceph('osd', 'pool', 'deep-scrub', 'busy')
+                c.ceph('pg', 'repair', before['pgid'])
+                started = c.wait('deep scrubs', scrubbing)
+                # One for each primary, and the next one if it has just begun.
+                assert len(started) <= 6, started
+                stamp = 'last_deep_scrub_stamp'
+                c.wait('the repair', lambda: pgs('damaged')[0][stamp] != before[stamp], 45)
+                assert load.poll() is None
+            finally:
+                load.terminate()

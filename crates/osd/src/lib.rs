@@ -332,6 +332,7 @@ impl Osd {
         self.retry_waiting_for_space(cx);
         self.create_requested_pgs(cx);
         self.measure_client_latency(cx.now);
+        self.scrubs.pace.measure(cx.now.mono, self.tracker.counts().latency());
         self.scrubs.set_recovering(self.recovery.is_busy());
         self.trim_maps(cx);
         self.repeat_late_requests(cx);

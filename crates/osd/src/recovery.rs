@@ -249,9 +249,6 @@ impl Osd {
     /// Passes the latency of recently answered operations to the throttle.
     pub(crate) fn measure_client_latency(&mut self, now: Now) {
         let (ops, total) = self.tracker.take_answered();
-        if ops > 0 {
-            self.scrubs.client_served(now.mono);
-        }
         self.recovery.throttle.measured(now.mono, ClientLatency { ops, total });
     }
 

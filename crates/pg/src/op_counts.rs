@@ -26,6 +26,14 @@ impl Latency {
         self.sum += took;
     }
 
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub fn sum(&self) -> Duration {
+        self.sum
+    }
+
     /// In the form of `perf dump`.
     pub fn dump(&self) -> Dump {
         let sum = self.sum.as_secs_f64();
@@ -143,6 +151,11 @@ impl OpCounts {
                 self.reads_out.add(took.whole, bytes_out);
             }
         }
+    }
+
+    /// Of all ops.
+    pub fn latency(&self) -> Latency {
+        self.all.latency
     }
 
     /// The part of `perf dump osd` on client ops.

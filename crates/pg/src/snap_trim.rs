@@ -102,7 +102,7 @@ impl SnapTrim {
     /// How long to pause after the round that ends now.
     fn pause(&self, env: &Env) -> Duration {
         let (cfg, now) = (&env.cfg, env.now.mono);
-        match cfg.snap_trim_sleep.is_zero() && cfg.is_rotational && env.scrubs.has_client_load(now) {
+        match cfg.snap_trim_sleep.is_zero() && cfg.is_rotational && env.scrubs.pace.has_client_load() {
             true => (now.saturating_sub(self.round_began) * PAUSE_FACTOR).min(PAUSE_MAX),
             false => cfg.snap_trim_sleep,
         }

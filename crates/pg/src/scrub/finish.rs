@@ -5,6 +5,7 @@ use types::ObjectStatSum;
 
 use super::Kind;
 use super::keep_copy::damaged_heads;
+use super::pace::Urgency;
 use super::run::Run;
 use super::verdict::Verdict;
 use crate::copy::PgCopy;
@@ -44,7 +45,7 @@ impl Primary {
         self.scrub.bad_snapsets = if repair { found.bad_snapsets } else { Default::default() };
         if repair && !kind.deep && !found.objects.is_empty() {
             // A shallow scrub does not know enough for a repair, so a deep one follows.
-            pg.scrub_request.get_or_insert(Kind { deep: true, ..kind });
+            pg.scrub_request.get_or_insert(Kind { deep: true, urgency: Urgency::Repair, ..kind });
         } else if repair {
             self.scrub.scrub_again = found.repair_again && kind.requested;
             let nothing_else = found.objects.is_empty() && found.corrected_snapsets == 0;

@@ -8,7 +8,7 @@
 //! A chunk is a range of objects, which never separates a head from its clones. Every member lists and digests its objects
 //! in the range ([`scan`]), and the primary compares the result ([`chunk`], [`compare`], [`snapsets`]). If a client writes
 //! to the range meanwhile, the chunk is scrubbed again and gets smaller; after `osd_scrub_max_preemptions` such writes,
-//! later ones wait.
+//! later ones wait. The pauses between chunks depend on the client load ([`pace`]).
 //!
 //! The findings are stored for clients ([`results`]) and counted in the PG's statistics. They are repaired if an operator
 //! requested it (`pg repair`) or if the scrub was a scheduled one ([`repair`]), but only if it is certain which copy is good
@@ -29,6 +29,7 @@ mod config;
 mod differences;
 mod finish;
 mod keep_copy;
+mod pace;
 mod rebuild_snapset;
 mod repair;
 mod repairs;
@@ -56,6 +57,7 @@ use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 
 pub use config::ScrubConfig;
+pub use pace::Pace;
 pub use repairs::ChosenCopy;
 pub(crate) use replica::ReplicaScrub;
 pub use results::{Results, list};
@@ -63,6 +65,7 @@ pub(crate) use scan::ReadResult;
 pub use slots::ScrubSlots;
 
 use compare::Finding;
+use pace::Urgency;
 use repairs::Repairs;
 use replica::send_reserve;
 use run::{Progress, Run, View};
@@ -77,11 +80,29 @@ pub(crate) struct Kind {
     pub requested: bool,
     /// Part of a request for several PGs, so it may have to wait for others.
     pub is_queued: bool,
+    pub urgency: Urgency,
 }
 
 impl Kind {
     /// `pg repair`.
-    const REPAIR: Self = Self { deep: true, repair: true, requested: true, is_queued: false };
+    const REPAIR: Self = Self { deep: true, repair: true, requested: true, is_queued: false, urgency: Urgency::Repair };
+
+    /// An operator's request for one PG, or for several.
+    fn request(deep: bool, repair: bool, is_queued: bool) -> Self {
+        let urgency = match (repair, is_queued) {
+            (true, false) => Urgency::Repair,
+            (true, true) | (false, false) => Urgency::Prompt,
+            (false, true) => Urgency::Background,
+        };
+        Self { deep: deep || repair, repair, requested: true, is_queued, urgency }
+    }
+
+    /// Whether a request of this kind ends a scrub in progress instead of waiting for it: a scheduled one, a scrub that
+    /// does not repair, or a less urgent one that does no more.
+    fn replaces(self, running: Self) -> bool {
+        let does_as_much = self.deep >= running.deep && self.repair >= running.repair;
+        !running.requested || self.repair && !running.repair || does_as_much && self.urgency > running.urgency
+    }
 
     /// The name in messages.
     fn mode(self) -> &'static str {

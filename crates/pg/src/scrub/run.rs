@@ -25,6 +25,9 @@ use crate::env::Env;
 
 /// The smallest chunk after repeated preemptions.
 const CHUNK_MIN: usize = 3;
+/// About how much data a chunk has under client load, as far as `osd_scrub_chunk_min` and `_max` allow. Clients' ops wait
+/// behind its reads.
+const LOADED_CHUNK_BYTES: i64 = 16 << 20;
 /// How long to wait for the writes that record the results of a chunk, unless they commit earlier.
 const WRITES_PAUSE: Duration = Duration::from_millis(500);
 /// How long to wait for objects that are being recovered or repaired.
@@ -243,15 +246,10 @@ impl Run {
         if view.is_recovering {
             return self.pause(env, RECOVERY_PAUSE);
         }
-        if let Err(at) = env.scrubs.begin_chunk(env.now.mono) {
+        if let Err(at) = env.scrubs.pace.begin_chunk(env.now.mono, self.kind.urgency) {
             return self.pause(env, at.saturating_sub(env.now.mono));
         }
-        let min = (env.cfg.scrub.chunk_min / self.divisor).max(CHUNK_MIN);
-        let max = match env.scrubs.has_client_load(env.now.mono) {
-            true => min,
-            false => (env.cfg.scrub.chunk_max / self.divisor).max(min),
-        };
-        let end = match chunk_end(pg, env, &self.start, max) {
+        let end = match chunk_end(pg, env, &self.start, self.chunk_objects(pg, env)) {
             Ok(end) => end,
             Err(e) => {
                 env.cluster_log(Level::Error, format!("{} scrub cannot list objects: {e}", pg.id.pgid));
@@ -275,6 +273,17 @@ impl Run {
             self.request_map(pg, env, *osd);
         }
         Progress::Nothing
+    }
+
+    /// The number of objects in the next chunk.
+    fn chunk_objects(&self, pg: &PgCopy, env: &Env) -> usize {
+        let (cfg, sum) = (&env.cfg.scrub, &pg.info.stats.stats.sum);
+        let mut objects = cfg.chunk_max;
+        if self.kind.deep && env.scrubs.pace.has_client_load() {
+            let mean_size = (sum.num_bytes / sum.num_objects.max(1)).max(1);
+            objects = objects.min((LOADED_CHUNK_BYTES / mean_size) as usize);
+        }
+        (objects.max(cfg.chunk_min) / self.divisor).max(CHUNK_MIN)
     }
 
     fn request_map(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
@@ -343,7 +352,7 @@ impl Run {
         if !c.waiting.is_empty() {
             return Progress::Nothing;
         }
-        env.scrubs.end_chunk(env.now.mono, c.started);
+        env.scrubs.pace.end_chunk(env.now.mono, c.started, self.kind.urgency);
         if c.preempted {
             self.preemptions_left = self.preemptions_left.saturating_sub(1);
             self.divisor = self.divisor.saturating_mul(2);

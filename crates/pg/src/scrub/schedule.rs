@@ -6,6 +6,8 @@
 //! It does not start while the OSD recovers objects (`osd_scrub_during_recovery`). It is a deep scrub if the last one was
 //! `osd_deep_scrub_interval` ago, or at random (`osd_deep_scrub_randomize_ratio`). (Ceph: `OSDService::ScrubJob`,
 //! `PG::sched_scrub`)
+//!
+//! A scheduled scrub that is late takes more time from clients, so that a cluster that is always busy catches up.
 
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use types::errno::EPERM;
 
 use super::Kind;
 use super::config::ScrubConfig;
+use super::pace::Urgency;
 use super::run::{Run, is_disabled};
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -29,6 +32,9 @@ const REQUEST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const AGE_EXTRA_SECS: u32 = 100;
 /// After a read error, the PG is scrubbed only if the last deep scrub was longer ago than this.
 const READ_ERROR_INTERVAL_SECS: u32 = 60;
+/// A deep scrub is late from this multiple of its interval on. With the default options, it starts by 1.21 if nothing is
+/// in its way, and `PG_NOT_DEEP_SCRUBBED` is raised at 1.75.
+const DEEP_LATE_RATIO: f64 = 1.25;
 
 /// A pseudo-random number in 0..1, which is the same for the same arguments.
 fn random(parts: &[u64]) -> f64 {
@@ -62,8 +68,7 @@ impl Pg {
     /// `pg scrub`, `pg deep-scrub` and `pg repair` (`MOSDScrub2`).
     pub fn order_scrub(&mut self, env: &mut Env, m: &MOSDScrub2) {
         self.as_primary(env, |p, pg, env| {
-            let is_queued = m.scrub_pgs.len() > 1;
-            pg.scrub_request = Some(Kind { deep: m.deep || m.repair, repair: m.repair, requested: true, is_queued });
+            pg.scrub_request = Some(Kind::request(m.deep, m.repair, m.scrub_pgs.len() > 1));
             p.scrub.next_check = Some(env.now.mono);
             p.start_due_scrub(pg, env);
         });
@@ -99,7 +104,7 @@ impl Primary {
         let is_recent = env.now.wall.sec.saturating_sub(last) < READ_ERROR_INTERVAL_SECS;
         let has_scrub = self.scrub.run.is_some() || pg.scrub_request.is_some();
         if env.cfg.scrub.auto_repair && !is_recent && !has_scrub {
-            pg.scrub_request = Some(Kind { deep: true, repair: true, ..Kind::default() });
+            pg.scrub_request = Some(Kind { requested: false, ..Kind::REPAIR });
             self.scrub.next_check = Some(env.now.mono + REQUEST_CHECK_INTERVAL);
         }
     }
@@ -120,8 +125,7 @@ impl Primary {
             return;
         };
         self.scrub.next_check = Some(env.now.mono + REQUEST_CHECK_INTERVAL);
-        // A requested scrub replaces a scheduled one, and a repair replaces a scrub.
-        if self.scrub.run.as_ref().is_some_and(|r| !r.kind.requested || kind.repair && !r.kind.repair) {
+        if self.scrub.run.as_ref().is_some_and(|r| kind.replaces(r.kind)) {
             self.abort_scrub(pg, env);
         }
         let can_start = self.can_scrub(pg);
@@ -218,7 +222,9 @@ fn scheduled_scrub(pg: &PgCopy, env: &Env) -> Option<Kind> {
     if !deep && (!shallow_ok || has_deep_errors) {
         return None;
     }
-    Some(Kind { deep, repair: cfg.auto_repair, ..Kind::default() })
+    let is_late = is_overdue || deep && age(h.last_deep_scrub_stamp) >= intervals.deep * DEEP_LATE_RATIO;
+    let urgency = if is_late { Urgency::Prompt } else { Urgency::Background };
+    Some(Kind { deep, repair: cfg.auto_repair, urgency, ..Kind::default() })
 }
 
 fn is_scrub_time(env: &Env) -> bool {

@@ -1,27 +1,20 @@
-//! Limits how many of an OSD's PGs are scrubbed at once, and how much of its time scrubs take from clients.
+//! Limits how many of an OSD's PGs are scrubbed at once.
 //!
 //! Scheduled scrubs need a slot (`osd_max_scrubs`) on the primary and on each replica. A scrub that an operator requests
 //! for one PG needs none, so that it starts at once. Of a request for several PGs (`osd scrub N`, `osd deep-scrub all`)
-//! only some are scrubbed at a time, so that clients are still served.
-//!
-//! Without client load there are no pauses. Under client load an OSD starts one chunk at a time as primary and pauses
-//! afterwards for many times its duration. Since every member reads its copy for each chunk, with three copies scrubs take
-//! about a sixteenth of a disk's time.
+//! only some are scrubbed at a time, and under client load only one: no more chunks would run at once ([`Pace`]), and a PG
+//! does not trim snapshots while it is scrubbed.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::Duration;
 
 use node::Load;
 use types::SpgId;
 
-/// How many PGs of a request for several are scrubbed at once. With fewer, disks would be idle while scrub maps are sent.
-const REQUESTED_MAX: usize = 8;
+use super::pace::Pace;
 
-/// The pause after a chunk under client load, as a multiple of the chunk's duration, and its limit.
-const PAUSE_FACTOR: u32 = 49;
-const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// There is client load if a client was served within this time.
-const CLIENT_LOAD_TIME: Duration = Duration::from_secs(3);
+/// How many PGs of a request for several are scrubbed at once without client load. With fewer, disks would be idle while
+/// scrub maps are sent.
+const REQUESTED_MAX: usize = 8;
 
 const MINUTES_PER_DAY: f64 = 1440.0;
 
@@ -37,10 +30,7 @@ pub struct ScrubSlots {
     waiting: VecDeque<SpgId>,
     /// PGs that have left the queue and have not been told yet.
     granted: Vec<SpgId>,
-    /// When a client was last served.
-    clients_at: Option<Duration>,
-    /// Under client load no chunk starts before this time.
-    not_before: Duration,
+    pub pace: Pace,
     load: Option<Load>,
     /// The average load over about a day.
     daily: f64,
@@ -67,13 +57,12 @@ impl ScrubSlots {
 
     /// For a PG of a request for several: whether it may start now. Otherwise it is queued.
     pub(crate) fn take_requested(&mut self, id: SpgId) -> bool {
-        if self.holds_requested(id) || self.requested.len() < REQUESTED_MAX && self.requested.insert(id) {
-            return true;
-        }
-        if !self.waiting.contains(&id) {
+        if !self.holds_requested(id) && !self.waiting.contains(&id) {
             self.waiting.push_back(id);
         }
-        false
+        self.grant_requested();
+        self.granted.retain(|granted| *granted != id);
+        self.holds_requested(id)
     }
 
     pub(crate) fn holds_requested(&self, id: SpgId) -> bool {
@@ -82,7 +71,14 @@ impl ScrubSlots {
 
     /// The PG is done, so the next one in the queue may start.
     pub(crate) fn release_requested(&mut self, id: SpgId) {
-        if self.requested.remove(&id)
+        if self.requested.remove(&id) {
+            self.grant_requested();
+        }
+    }
+
+    fn grant_requested(&mut self) {
+        let max = if self.pace.has_client_load() { 1 } else { REQUESTED_MAX };
+        while self.requested.len() < max
             && let Some(next) = self.waiting.pop_front()
         {
             self.requested.insert(next);
@@ -93,11 +89,6 @@ impl ScrubSlots {
     /// The PGs that may start now and must be told.
     pub fn take_granted(&mut self) -> Vec<SpgId> {
         std::mem::take(&mut self.granted)
-    }
-
-    /// A client was served.
-    pub fn client_served(&mut self, now: Duration) {
-        self.clients_at = Some(now);
     }
 
     /// The load of the machine, about once a minute.
@@ -130,26 +121,6 @@ impl ScrubSlots {
 
     pub(crate) fn is_recovering(&self) -> bool {
         self.recovering
-    }
-
-    pub(crate) fn has_client_load(&self, now: Duration) -> bool {
-        self.clients_at.is_some_and(|at| now < at + CLIENT_LOAD_TIME)
-    }
-
-    /// Starts a chunk, or returns the time of the next attempt.
-    pub(crate) fn begin_chunk(&mut self, now: Duration) -> Result<(), Duration> {
-        if self.has_client_load(now) {
-            if now < self.not_before {
-                return Err(self.not_before);
-            }
-            // The pause depends on the chunk's duration, which is known only at its end.
-            self.not_before = now + PAUSE_MAX;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn end_chunk(&mut self, now: Duration, began: Duration) {
-        self.not_before = now + (now.saturating_sub(began) * PAUSE_FACTOR).min(PAUSE_MAX);
     }
 
     /// Takes a slot for a scrub by another primary.
@@ -191,6 +162,8 @@ impl ScrubSlots {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use types::PgId;
 
     use super::*;
@@ -228,17 +201,15 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_followed_by_pauses_only_under_client_load() {
-        let ms = Duration::from_millis;
+    fn under_client_load_one_pg_of_a_request_for_many_is_scrubbed_at_a_time() {
         let mut slots = ScrubSlots::new(1);
-        assert_eq!((slots.begin_chunk(ms(0)), slots.begin_chunk(ms(0))), (Ok(()), Ok(())));
-        slots.client_served(ms(1000));
-        assert_eq!(slots.begin_chunk(ms(1000)), Ok(()));
-        assert_eq!(slots.begin_chunk(ms(1010)), Err(ms(1000) + PAUSE_MAX));
-        slots.end_chunk(ms(1020), ms(1000));
-        let resumed = ms(1020) + ms(20) * PAUSE_FACTOR;
-        assert_eq!(slots.begin_chunk(ms(1030)), Err(resumed));
-        assert_eq!(slots.begin_chunk(resumed), Ok(()));
-        assert_eq!(slots.begin_chunk(ms(4000)), Ok(()), "the clients are gone");
+        slots.pace = Pace::with_load(1000, Duration::from_millis(1));
+        let started: Vec<u32> = (0..20).filter(|n| slots.take_requested(pg(*n))).collect();
+        assert_eq!(started, [0]);
+        slots.release_requested(pg(0));
+        assert_eq!(slots.take_granted(), [pg(1)]);
+        slots.pace = Pace::default();
+        assert!(!slots.take_requested(pg(19)), "it is last in the queue");
+        assert_eq!(slots.take_granted(), (2..9).map(pg).collect::<Vec<_>>(), "the clients are gone");
     }
 }

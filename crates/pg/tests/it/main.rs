@@ -269,9 +269,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             let cfg = pg::PgConfig::for_disk(&types::options::Config::daemon(), 1, true);
             (c.cfg.snap_trim_sleep, c.cfg.is_rotational) = (cfg.snap_trim_sleep, cfg.is_rotational);
         }
+        // From now on, clients keep the primary fully busy.
         ["client_load"] => {
             let (map, now) = (c.map(), c.now);
-            c.with_env(primary, &map, |_, env| env.scrubs.client_served(now));
+            let mut served = pg::Latency::default();
+            served.add(now);
+            c.with_env(primary, &map, |_, env| env.scrubs.pace.measure(now, served));
         }
         ["flag", name, on] => {
             let flag = types::osdmap_flag::NAMES.iter().find(|(_, n)| n == name).expect("a flag").0;
@@ -376,7 +379,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             });
         }
         [verb @ ("scrub" | "deep-scrub" | "repair")] => {
-            c.scrub(verb);
+            c.scrub(verb, 1);
             c.settle();
         }
         ["keep", name, "of", osd] => {
@@ -419,7 +422,8 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             });
             c.settle();
         }
-        ["request", verb] => c.scrub(verb),
+        ["request", verb] => c.scrub(verb, 1),
+        ["request", verb, "of_pool"] => c.scrub(verb, 2),
         ["save_disk", osd] => {
             let host = c.hosts.get_mut(&num(osd)).expect("an OSD");
             host.saved.clone_from(&host.durable);

@@ -729,10 +729,10 @@ impl Cluster {
         }
     }
 
-    /// `pg scrub|deep-scrub|repair`.
-    pub fn scrub(&mut self, verb: &str) {
+    /// `pg scrub|deep-scrub|repair`, as part of a request for this many PGs.
+    pub fn scrub(&mut self, verb: &str, pgs: usize) {
         let request = messages::MOSDScrub2 {
-            scrub_pgs: vec![self.pgid],
+            scrub_pgs: vec![self.pgid; pgs],
             deep: verb == "deep-scrub",
             repair: verb == "repair",
             ..messages::MOSDScrub2::default()
