@@ -624,26 +624,28 @@ def main():
         ('a slow disk: 1.5 s for each sync', 3, by_slowness('slow sync store/wal 1500')),
     ]
     rows, failed, torn = [], False, None
-    for i, (name, size, how, *damage) in enumerate(cases + refusals):
-        if args.only and args.only not in name:
-            continue
-        case = Case(lab, f'case{i}', size)
-        try:
-            if damage:
-                row = how(case, lambda: damage[0](case))
-            else:
-                torn = torn or Torn(lab, 1, args.tornfs)
-                row = how(case, torn)
-        except Exception as e:
-            row = ('FAILED', str(e)[:200].replace('\n', ' '), '', 0, '')
-        bad = row[4] != 'yes' or 'NOT' in row[0] + row[2] or row[0] == 'FAILED'
-        failed |= bad
-        rows.append((name, size) + row)
-        print('FAIL' if bad else 'ok  ', name, '|', *row, flush=True)
-        case.end()
-    lab.down()
-    if torn:
-        torn.end()
+    try:
+        for i, (name, size, how, *damage) in enumerate(cases + refusals):
+            if args.only and args.only not in name:
+                continue
+            case = Case(lab, f'case{i}', size)
+            try:
+                if damage:
+                    row = how(case, lambda: damage[0](case))
+                else:
+                    torn = torn or Torn(lab, 1, args.tornfs)
+                    row = how(case, torn)
+            except Exception as e:
+                row = ('FAILED', str(e)[:200].replace('\n', ' '), '', 0, '')
+            bad = row[4] != 'yes' or 'NOT' in row[0] + row[2] or row[0] == 'FAILED'
+            failed |= bad
+            rows.append((name, size) + row)
+            print('FAIL' if bad else 'ok  ', name, '|', *row, flush=True)
+            case.end()
+    finally:
+        lab.down()
+        if torn:
+            torn.end()
     if args.write and not args.only:
         write_table(args.write, rows)
     return 1 if failed else 0
