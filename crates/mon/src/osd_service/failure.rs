@@ -7,6 +7,7 @@
 //!   healthy OSDs that cannot reach each other report each other.
 //! - A refused connection may be due to a firewall. It proves that the OSD is dead if its sessions with the monitor and the
 //!   manager have ended, too. An OSD that is refused to reporters from enough places is down, but may still answer clients.
+//!   So may one that has never connected to this leader: it may be stopped for a while, or unable to reach the monitors.
 //!
 //! Reports are only in the leader's memory. A new leader gets them again (`forward.rs`).
 
@@ -132,7 +133,8 @@ impl Mon {
         let needed = self.config.u64("mon_osd_min_down_reporters").max(2);
         let confirmed = refused_for >= SESSION_END && self.places(refused.keys()).len() as u64 >= needed;
         let has_left = self.has_left(cx, osd);
-        (has_left || confirmed || silent).then_some((*by, has_left))
+        let is_dead = has_left && self.osd.disconnected.contains(&osd);
+        (has_left || confirmed || silent).then_some((*by, is_dead))
     }
 
     /// Whether the instance that is up has no session any more with this monitor, nor with the manager. An OSD may be connected

@@ -195,6 +195,15 @@ fn an_osd_that_is_refused_to_others_and_still_connected_may_answer_clients() {
     assert!(!up(&mut c, 1) && dead_epoch(&c, 1) > 0);
 }
 
+#[test]
+fn an_osd_that_has_not_connected_to_a_new_leader_may_answer_clients() {
+    let mut c = cluster(4, &[]).0.restart();
+    let reporter = c.connect(EntityName::osd(2), "osd.2", addr(7008, 9));
+    c.send(reporter, failure(0, 0, REFUSED));
+    c.pass(7);
+    assert_eq!((up(&mut c, 0), c.mon.osdmap().xinfo(0).dead_epoch), (false, 0));
+}
+
 /// A firewall between two hosts refuses connections for as long as it is there.
 #[test]
 fn a_refused_connection_does_not_mark_an_osd_down_that_is_connected_to_another_monitor() {

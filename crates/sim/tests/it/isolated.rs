@@ -142,3 +142,19 @@ fn a_single_monitor_that_stood_still_marks_no_osd_down_that_another_one_cannot_r
         assert!((0..4).all(|osd| dump["osds"][osd]["down_at"] == 0), "seed {seed}: {}", dump["osds"]);
     }
 }
+
+/// If the OSD were taken for dead, its PGs would not wait for its leases, and the simulator would find two primaries.
+#[test]
+fn an_osd_behind_a_firewall_that_stands_still_while_the_monitor_restarts_is_down_but_not_dead() {
+    let mut c = Cluster::new(4_600, &Plan { osds: 4, clients: 1, model_disks: true, ..Plan::default() });
+    c.wait_up(4);
+    c.create_pool(8);
+    c.run(30);
+    c.world.refuse(c.osds[0], c.osds[1]);
+    c.run(7);
+    c.world.pause(c.osds[0], std::time::Duration::from_secs(40));
+    c.world.crash(c.mons[0]);
+    c.world.start(c.mons[0]);
+    c.run(12);
+    assert_eq!(up_osds(&mut c), 3);
+}
