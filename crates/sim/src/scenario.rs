@@ -220,6 +220,12 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
         }
         c.run(1);
     }
+    // An OSD that was told to stop during a pause ends only after it.
+    if let Some(left) = c.osds.iter().map(|osd| c.world.pause_left(*osd)).max().filter(|left| !left.is_zero()) {
+        c.world.run_for(left);
+        c.run(6);
+        c.start_all();
+    }
     if let Some(work) = &snapshots {
         c.end_snapshots(work);
     }

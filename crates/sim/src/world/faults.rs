@@ -74,6 +74,11 @@ impl World {
         }
     }
 
+    /// How long the host's process remains stopped.
+    pub fn pause_left(&self, host: HostId) -> Duration {
+        self.hosts[host].paused_until.saturating_sub(self.now)
+    }
+
     fn stop(&mut self, host: HostId, how: &str) -> bool {
         if !self.is_up(host) {
             return false;
