@@ -220,8 +220,9 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
         }
         c.run(1);
     }
-    // An OSD that was told to stop during a pause ends only after it.
-    if let Some(left) = c.osds.iter().map(|osd| c.world.pause_left(*osd)).max().filter(|left| !left.is_zero()) {
+    // An OSD that was told to stop during a pause ends only after it, and new clients need a monitor that runs.
+    let pauses = c.osds.iter().chain(&c.mons).map(|host| c.world.pause_left(*host));
+    if let Some(left) = pauses.max().filter(|left| !left.is_zero()) {
         c.world.run_for(left);
         c.run(6);
         c.start_all();
