@@ -99,6 +99,7 @@ impl Object {
             self.punch(size, self.size.next_multiple_of(PAGE));
         }
         self.size = size;
+        self.data_unreadable &= size > 0;
     }
 
     fn space(&self) -> PoolSpace {
@@ -189,7 +190,7 @@ impl MemStore {
         txn.ops.iter().try_for_each(|op| self.apply_op(op))
     }
 
-    /// Makes reads of an object's data fail until it is removed, as a bad sector does. For tests.
+    /// Makes reads of an object's data fail until it is emptied, as a bad sector does. For tests.
     ///
     /// # Errors
     /// See [`ApplyError`].

@@ -183,6 +183,10 @@ impl Primary {
                 self.missing_loc.add_active_missing(m);
             }
         }
+        // An object can also become unfound later, when a copy turns out to be unreadable.
+        let participants = pg.past.all_participants().iter().map(|s| s.osd);
+        self.peers.might_have_unfound = participants.chain(self.peers.info.keys().copied()).collect();
+        self.peers.might_have_unfound.remove(&pg.whoami);
         if !self.needs_recovery(pg) {
             return;
         }
@@ -193,14 +197,11 @@ impl Primary {
             }
         }
         self.locate_reverted(pg);
-        let participants = pg.past.all_participants().iter().map(|s| s.osd);
-        self.peers.might_have_unfound = participants.chain(self.peers.info.keys().copied()).collect();
-        self.peers.might_have_unfound.remove(&pg.whoami);
         self.discover_missing(pg, env);
     }
 
     /// Asks other OSDs for their logs while some objects are unfound.
-    fn discover_missing(&mut self, pg: &mut PgCopy, env: &mut Env) {
+    pub(crate) fn discover_missing(&mut self, pg: &mut PgCopy, env: &mut Env) {
         if self.missing_loc.unfound().next().is_none() {
             return;
         }
@@ -440,7 +441,7 @@ impl Primary {
         // Even if its log does not join ours: when asked for an object, it sends the right version or none.
         self.take_replica_log(pg, from, m);
         let (Some(info), Some(missing)) = (self.peers.info.get(&from), self.peers.missing.get(&from)) else { return };
-        let found = self.missing_loc.add_source(from, info, missing);
+        let found = self.missing_loc.add_source(from, info, missing) | self.locate_in_known_copies(pg);
         if self.locate_reverted(pg) || found {
             self.resume(pg, env);
             pg.stat_changed(env);

@@ -89,25 +89,37 @@ impl Primary {
             && !self.others_with(pg, soid).is_empty()
     }
 
-    /// Our copy cannot be read. Treats it as missing if another member should have a good one; false if there is none.
+    /// Our copy cannot be read. Treats it as missing if another OSD may have a good one; false if there is none.
     /// If nothing here tells its version any more, that is 0, and the version that the others have will do.
     pub(crate) fn lose_unreadable_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
-        let needed = self.missing_loc.needs(soid).map(|item| item.need);
-        let version = pg.expected_version(env, soid).max(needed).unwrap_or_default();
-        let sources = self.others_with(pg, soid);
+        let version = self.needed_version(pg, env, soid);
+        let mut sources = self.others_with(pg, soid);
+        if sources.is_empty() {
+            sources = self.outsiders_with(pg, soid, version);
+        }
         if sources.is_empty() {
             return false;
         }
         self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid);
+        self.mark_own_copy_missing(pg, env, soid, version);
+        for osd in sources {
+            self.missing_loc.add_location(soid, osd);
+        }
+        true
+    }
+
+    /// The version that should replace our unreadable copy, or 0 if nothing here tells it.
+    pub(crate) fn needed_version(&self, pg: &mut PgCopy, env: &Env, soid: &HObject) -> EVersion {
+        let needed = self.missing_loc.needs(soid).map(|item| item.need);
+        pg.expected_version(env, soid).max(needed).unwrap_or_default()
+    }
+
+    pub(crate) fn mark_own_copy_missing(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject, version: EVersion) {
         pg.missing.add(soid, version, pg.version_before(env.store, soid, version), false);
         pg.dirty.info = true;
         let item = pg.missing.get(soid).cloned().expect("just added");
         self.missing_loc.need(soid, item);
         self.missing_loc.remove_location(soid, pg.whoami);
-        for osd in sources {
-            self.missing_loc.add_location(soid, osd);
-        }
-        true
     }
 
     /// Our copy should have replaced others, but cannot be read either. Fetches it from another member first; false if

@@ -597,11 +597,11 @@ impl Primary {
         true
     }
 
-    /// Our copy of the object cannot be read. Fetches it from another copy if one is known to be good; otherwise the
-    /// client gets EIO (Ceph: `rep_repair_primary_object`).
+    /// Our copy of the object cannot be read. Fetches it from another copy, or waits for an OSD that may have one;
+    /// otherwise the client gets EIO (Ceph: `rep_repair_primary_object`).
     pub(crate) fn damaged(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: &HObject, why: String) {
         env.cluster_log(Level::Error, format!("{} {soid}: {why}", pg.id.pgid));
-        if !self.repair_own_copy(pg, env, soid) {
+        if !self.repair_own_copy(pg, env, soid) && !self.wait_for_other_copy(pg, env, soid) {
             self.scrub_after_read_error(pg, env);
             self.unlock(pg, &mut op);
             return pg.reply_error(env, op, -EIO);

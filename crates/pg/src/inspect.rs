@@ -54,6 +54,12 @@ impl Pg {
         self.pg.missing.len()
     }
 
+    /// The objects that a primary finds nowhere, with the versions that it needs.
+    pub fn unfound(&self) -> impl Iterator<Item = (&HObject, EVersion)> {
+        let all = self.primary().map(|p| &p.missing_loc).into_iter();
+        all.flat_map(|loc| loc.unfound().filter_map(|soid| Some((soid, loc.needs(soid)?.need))))
+    }
+
     pub fn log_tail(&self) -> EVersion {
         self.pg.log.tail
     }

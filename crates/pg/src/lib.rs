@@ -54,6 +54,7 @@ mod old_copy;
 mod op_counts;
 mod op_queue;
 pub mod ops;
+mod other_copies;
 mod peering;
 mod perf_groups;
 mod persist;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use sorted::{SortedMap, SortedSet};
-use types::{HObject, MissingItem, OsdId, PgInfo};
+use types::{EVersion, HObject, MissingItem, OsdId, PgInfo};
 
 use crate::missing::Missing;
 
@@ -23,6 +23,8 @@ pub struct MissingLoc {
 struct Needed {
     item: MissingItem,
     locations: SortedSet<OsdId>,
+    /// Copies that turned out not to hold it.
+    ruled_out: SortedSet<OsdId>,
 }
 
 impl Needed {
@@ -91,6 +93,20 @@ impl MissingLoc {
         found
     }
 
+    /// Adds a copy as a source for the unfound objects that it may hold, unless it was asked in vain. Whether there was any.
+    pub fn add_possible_source(&mut self, osd: OsdId, may_hold: impl Fn(&HObject, EVersion) -> bool) -> bool {
+        if self.counts.unfound == 0 {
+            return false;
+        }
+        let mut found = false;
+        for (soid, object) in self.objects.iter_mut().filter(|(_, o)| o.is_unfound() && !o.ruled_out.contains(&osd)) {
+            if may_hold(soid, object.item.need) {
+                found |= self.counts.change(object, |object| object.locations.insert(osd));
+            }
+        }
+        found
+    }
+
     /// A copy went away.
     pub fn remove_source(&mut self, gone: impl Fn(OsdId) -> bool) {
         if self.counts.by_locations.keys().flatten().any(|osd| gone(*osd)) {
@@ -111,6 +127,7 @@ impl MissingLoc {
     pub fn remove_location(&mut self, soid: &HObject, osd: OsdId) {
         if let Some(object) = self.objects.get_mut(soid) {
             self.counts.change(object, |object| object.locations.remove(&osd));
+            object.ruled_out.insert(osd);
         }
     }
 
@@ -145,6 +162,10 @@ impl MissingLoc {
         self.counts.by_locations.iter().map(|(osds, count)| (osds, *count))
     }
 
+    pub fn is_ruled_out(&self, soid: &HObject, osd: OsdId) -> bool {
+        self.objects.get(soid).is_some_and(|object| object.ruled_out.contains(&osd))
+    }
+
     pub fn is_unfound(&self, soid: &HObject) -> bool {
         self.objects.get(soid).is_some_and(Needed::is_unfound)
     }
@@ -173,12 +194,13 @@ mod tests {
         let info = PgInfo { last_backfill: HObject::max(), ..PgInfo::default() };
         for _ in 0..5000 {
             let (soid, osd) = (HObject { hash: random(8) as u32, ..HObject::default() }, random(3) as OsdId);
-            match random(9) {
+            match random(10) {
                 0..3 => loc.need(&soid, MissingItem { is_delete: random(4) == 0, ..MissingItem::default() }),
                 3 => loc.recovered(&soid),
                 4 | 5 => loc.add_location(&soid, osd),
                 6 => loc.remove_location(&soid, osd),
                 7 => _ = loc.add_source(osd, &info, &Missing::default()),
+                8 => _ = loc.add_possible_source(osd, |_, _| true),
                 _ => loc.remove_source(|gone| gone == osd),
             }
             let mut counted = Counts::default();

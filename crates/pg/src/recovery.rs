@@ -347,17 +347,14 @@ impl Primary {
     }
 
     /// Pushes an object to the targets of backfill that are known to lack it.
-    pub(crate) fn start_backfill_push(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, version: EVersion) {
+    pub(crate) fn start_backfill_push(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         self.recovery.take_slot(soid);
         if self.start_pushes(pg, env, soid) == Pushes::Started {
             return;
         }
         // Our copy cannot be read; another one may be good.
         if !self.lose_unreadable_copy(pg, env, soid) {
-            pg.missing.add(soid, version, EVersion::ZERO, false);
-            pg.dirty.info = true;
-            let item = pg.missing.get(soid).cloned().expect("just added");
-            self.missing_loc.need(soid, item);
+            self.lose_own_copy(pg, env, soid);
         }
         self.give_up(pg, env, soid);
     }
@@ -379,7 +376,13 @@ impl Primary {
             Some(Stage::Backfilling) if self.backfill_is_done() && !self.recovery.is_landing() => {
                 self.backfilled(pg, env)
             }
-            Some(Stage::Recovering | Stage::Backfilling) if lost => self.pause(pg, env, Halt::Unfound),
+            Some(Stage::Recovering | Stage::Backfilling) if lost => {
+                self.pause(pg, env, Halt::Unfound);
+                self.discover_missing(pg, env);
+                if self.locate_in_known_copies(pg) {
+                    self.resume(pg, env);
+                }
+            }
             _ => (),
         }
     }
@@ -532,12 +535,12 @@ impl Primary {
 
     /// Neither we nor any other OSD can read an object that members lack: it is unfound.
     pub(crate) fn lose_own_copy(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject) {
-        let Some(need) = self.missing_loc.needs(soid).map(|item| item.need) else { return };
-        pg.missing.add(soid, need, pg.version_before(env.store, soid, need), false);
-        self.missing_loc.remove_location(soid, pg.whoami);
+        // What backfill sends is only known as missing on its targets.
+        let of_targets = self.backfill_targets.iter().find_map(|osd| self.peers.missing.get(osd)?.get(soid));
+        let Some(need) = self.missing_loc.needs(soid).or(of_targets).map(|item| item.need) else { return };
+        self.mark_own_copy_missing(pg, env, soid, need);
         pg.contexts.forget(soid);
         pg.info.last_complete = pg.complete_to();
-        pg.dirty.info = true;
     }
 }
 

@@ -172,7 +172,7 @@ impl Primary {
             self.peers.missing.entry(*osd).or_default().add(soid, version, *have, false);
         }
         self.backfill.send(soid);
-        self.start_backfill_push(pg, env, soid, version);
+        self.start_backfill_push(pg, env, soid);
     }
 
     // --- lists

@@ -2,7 +2,7 @@
 //! (Ceph: `ReplicatedBackend::prepare_pull`, `handle_pull_response`, `handle_pull`).
 
 use messages::{MOSDPGPull, MOSDPGPush, ObjectRecoveryInfo, ObjectRecoveryProgress, PullOp, PushOp};
-use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgShard};
+use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgInfo, PgShard};
 
 use super::piece::{Piece, PieceState, Transfer, has_sound_attrs, is_sane};
 use crate::awaited::Direction;
@@ -84,6 +84,10 @@ impl Primary {
             return;
         }
         let is_bad = push.before_progress.first && self.is_bad_copy(pg, from, &push);
+        if soid.is_snap() && self.peers.info.get(&from).is_some_and(PgInfo::is_incomplete) {
+            // Its head may be out of date.
+            push.recovery_info.ss = pg.family(env, &soid);
+        }
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         // A repeated pull has two answers, and the second one may come during a later pull.
         let is_other_version = !transfer.info.version.is_zero() && push.version != transfer.info.version;

@@ -143,6 +143,14 @@ impl Primary {
         if self.recovery.is_recovering(soid) {
             return;
         }
+        if self.scrub.repairs.is_repairing(soid)
+            && self.missing_loc.is_unfound(soid)
+            && let Some(item) = pg.missing.get(soid)
+        {
+            for osd in self.outsiders_with(pg, soid, item.need) {
+                self.missing_loc.add_location(soid, osd);
+            }
+        }
         let Some(repair) = self.scrub.repairs.in_progress(soid) else { return };
         if !self.missing_loc.is_unfound(soid) {
             let need = pg.missing.get(soid).map(|item| item.need);
@@ -150,7 +158,11 @@ impl Primary {
                 return;
             }
         } else if !repair.copies.is_delete {
-            let bad = repair.copies.bad.clone();
+            let (bad, version) = (repair.copies.bad.clone(), repair.copies.version);
+            if pg.missing.contains(soid) && pg.is_awaited(soid) && self.may_be_elsewhere(pg, version) {
+                self.scrub.repairs.take(soid);
+                return self.look_elsewhere(pg, env);
+            }
             // A copy of the wrong size is better than none.
             if self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) && !pg.has_wrong_size(env.store, soid) {
                 // Another member needs the object for recovery, and nobody has it: it is unfound.

@@ -1,0 +1,83 @@
+//! Looks outside of the acting set for objects of which no member has a readable copy.
+//!
+//! While an OSD that is down, or no longer a member, may have such an object, it is unfound: clients wait for it, and get
+//! no error. Unlike Ceph, the primary also asks incomplete copies, such as a backfill target that still has its old objects.
+//! That is safe because a copy sends exactly the version that it is asked for, or nothing.
+
+use types::{EVersion, HObject, OsdId, PgInfo};
+
+use crate::copy::PgCopy;
+use crate::env::Env;
+use crate::missing::Missing;
+use crate::primary::{Peers, Primary};
+use crate::reserve::Stage;
+
+impl Primary {
+    /// Whether an OSD that is down, or has not told what it lacks, may have this version of an object; 0 stands for any.
+    pub(crate) fn may_be_elsewhere(&self, pg: &PgCopy, version: EVersion) -> bool {
+        let (map, members) = (&pg.map, pg.actingset());
+        let may_have = |osd: OsdId| match (map.is_up(osd), self.peers.info.get(&osd)) {
+            (true, _) if self.peers.missing.contains_key(&osd) => false,
+            (true, Some(info)) => !info.is_empty() && info.last_update >= version,
+            (true, None) => !self.peers.purged.contains(&osd),
+            (false, _) => {
+                let info = map.info(osd);
+                map.exists(osd) && info.lost_at <= info.up_from && version.epoch <= info.down_at
+            }
+        };
+        !self.is_clean(pg) && self.peers.might_have_unfound.iter().any(|osd| !members.contains(osd) && may_have(*osd))
+    }
+
+    /// Our copy cannot be read, and no other member has one. Makes the object unfound if it may be elsewhere.
+    pub(crate) fn wait_for_other_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
+        let version = self.needed_version(pg, env, soid);
+        if self.scrub.repairs.is_unrecoverable(soid) || !self.may_be_elsewhere(pg, version) {
+            return false;
+        }
+        self.mark_own_copy_missing(pg, env, soid, version);
+        pg.contexts.forget(soid);
+        self.look_elsewhere(pg, env);
+        true
+    }
+
+    /// An object has become unfound after the PG was activated.
+    pub(crate) fn look_elsewhere(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        self.discover_missing(pg, env);
+        if matches!(self.stage(), Some(Stage::Recovered | Stage::Clean)) {
+            self.begin_recovery(pg, env);
+        }
+        pg.stat_changed(env);
+    }
+
+    /// The known copies outside of the acting set that may have this version of an object, and were not asked yet.
+    pub(crate) fn outsiders_with(&self, pg: &PgCopy, soid: &HObject, version: EVersion) -> Vec<OsdId> {
+        let members = pg.actingset();
+        let outsiders = self
+            .peers
+            .known_copies(pg)
+            .filter(|(osd, ..)| !members.contains(osd) && !self.missing_loc.is_ruled_out(soid, *osd));
+        outsiders.filter(|(_, info, missing)| may_hold(info, missing, soid, version)).map(|(osd, ..)| osd).collect()
+    }
+
+    /// Makes all known copies sources for the unfound objects that they may have and were not asked for yet. Whether there
+    /// are any.
+    pub(crate) fn locate_in_known_copies(&mut self, pg: &PgCopy) -> bool {
+        let mut found = false;
+        for (osd, info, missing) in self.peers.known_copies(pg) {
+            found |= self.missing_loc.add_possible_source(osd, |soid, need| may_hold(info, missing, soid, need));
+        }
+        found
+    }
+}
+
+impl Peers {
+    /// The other OSDs that are up and have told what they lack.
+    fn known_copies<'a>(&'a self, pg: &'a PgCopy) -> impl Iterator<Item = (OsdId, &'a PgInfo, &'a Missing)> {
+        let up = self.info.iter().filter(|(osd, _)| pg.map.is_up(**osd) && **osd != pg.whoami);
+        up.filter_map(|(osd, info)| Some((*osd, info, self.missing.get(osd)?)))
+    }
+}
+
+fn may_hold(info: &PgInfo, missing: &Missing, soid: &HObject, version: EVersion) -> bool {
+    !info.is_empty() && info.last_update >= version && !missing.contains(soid)
+}
