@@ -1,9 +1,9 @@
 //! Runs random scenarios: `sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] [--mons 1]
-//! [--wide 1] [--explain 1] [--bug NAME]`.
+//! [--wide 1] [--long 1] [--sick 1] [--explain 1] [--bug NAME]`.
 //!
 //! With `--seconds`, new scenarios start until that time is over; with `--mons 1` the scenarios are those about
-//! monitors; with `--wide 1` clusters have many OSDs and PGs; with `--explain 1` what `explain` calls safe is carried
-//! out.
+//! monitors; with `--wide 1` clusters have many OSDs and PGs; with `--long 1` there are more faults, and maintenance;
+//! `--sick 1` adds a disk that damages objects; with `--explain 1` what `explain` calls safe is carried out.
 //!
 //! Without a first seed it is chosen by the clock: each sweep looks somewhere else, and says where. A seed
 //! that breaks a rule is run again with its trace, of which the last lines are printed. With a bug that is
@@ -28,22 +28,34 @@ struct Args {
     /// Lines of the trace of a seed that fails.
     trace: usize,
     jobs: usize,
-    /// Scenarios about monitors.
-    mons: bool,
-    wide: bool,
-    /// What is called safe is carried out.
-    explain: bool,
+    kind: Kind,
     bug: Option<Bug>,
 }
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Usual,
+    Mons,
+    Wide,
+    Long,
+    Sick,
+    /// What is called safe is carried out.
+    Explain,
+}
+
+const KINDS: &[(&str, Kind)] = &[
+    ("--mons", Kind::Mons),
+    ("--wide", Kind::Wide),
+    ("--long", Kind::Long),
+    ("--sick", Kind::Sick),
+    ("--explain", Kind::Explain),
+];
 
 impl Args {
     /// The command that runs a seed of this sweep again.
     fn again(&self, seed: u64) -> String {
-        let scenarios = match (self.mons, self.wide) {
-            (true, _) => " --mons 1",
-            (_, true) => " --wide 1",
-            _ => "",
-        };
+        let flag = KINDS.iter().find(|(_, kind)| *kind == self.kind);
+        let scenarios = flag.map_or(String::new(), |(flag, _)| format!(" {flag} 1"));
         format!("cargo xtask sim --seed {seed}{scenarios} [--trace LINES]")
     }
 }
@@ -70,13 +82,12 @@ impl Bug {
 }
 
 const USAGE: &str = "usage: sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] \
-                     [--mons 1] [--wide 1] [--explain 1] [--bug NAME]";
+                     [--mons 1] [--wide 1] [--long 1] [--sick 1] [--explain 1] [--bug NAME]";
 
 fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let (mons, wide, explain) = (false, false, false);
     let limit = Duration::MAX;
-    let mut args = Args { seeds: 300, limit, from: None, trace: 40, jobs: cores, mons, wide, explain, bug: None };
+    let mut args = Args { seeds: 300, limit, from: None, trace: 40, jobs: cores, kind: Kind::Usual, bug: None };
     while let Some(flag) = rest.next() {
         let value = rest.next()?;
         if flag == "--bug" {
@@ -91,10 +102,10 @@ fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
             "--seed" => (args.seeds, args.from) = (1, Some(value)),
             "--trace" => args.trace = value as usize,
             "--jobs" => args.jobs = (value as usize).max(1),
-            "--mons" => args.mons = value > 0,
-            "--wide" => args.wide = value > 0,
-            "--explain" => args.explain = value > 0,
-            _ => return None,
+            _ => {
+                let (_, kind) = KINDS.iter().find(|(name, _)| *name == flag)?;
+                args.kind = if value > 0 { *kind } else { args.kind };
+            }
         }
     }
     Some(args)
@@ -161,15 +172,16 @@ fn explained(seed: u64) -> bool {
 /// Runs a seed; gives whether it broke no rule.
 fn one(seed: u64, args: &Args) -> bool {
     let start = Instant::now();
-    if args.explain {
-        return explained(seed);
-    }
-    let lines = args.trace;
-    let play = |trace: Trace, show: &mut dyn FnMut(&Trace)| match (args.mons, args.wide) {
-        (true, _) => mon_scenario::run(seed, trace, show),
-        (_, true) => scenario::run_wide(seed, trace, show),
-        _ => scenario::run_traced(seed, trace, show),
+    let run = match args.kind {
+        Kind::Usual => scenario::run_traced,
+        Kind::Mons => mon_scenario::run,
+        Kind::Wide => scenario::run_wide,
+        Kind::Long => scenario::run_long,
+        Kind::Sick => scenario::run_sick,
+        Kind::Explain => return explained(seed),
     };
+    let lines = args.trace;
+    let play = |trace: Trace, show: &mut dyn FnMut(&Trace)| run(seed, trace, show);
     match catch_unwind(AssertUnwindSafe(|| play(Trace::default(), &mut |_| {}))) {
         Ok(s) => {
             println!(
@@ -202,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_seed_is_run_again_with_the_same_scenarios() {
-        for kind in ["", " --mons 1", " --wide 1"] {
+        for kind in ["", " --mons 1", " --wide 1", " --long 1", " --sick 1"] {
             let args = args(kind.split_whitespace().map(str::to_owned)).expect("valid options");
             assert_eq!(args.again(7), format!("cargo xtask sim --seed 7{kind} [--trace LINES]"));
         }

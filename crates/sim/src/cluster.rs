@@ -358,8 +358,14 @@ impl Cluster {
         self.try_ask(Request::MonCommand { cmd: json.to_string(), data: Bytes::new() }, within).is_some()
     }
 
+    /// Waits for the reply to a request.
+    pub(crate) fn reply(&mut self, number: u64) -> Option<Reply> {
+        self.wait_reply(number, PATIENCE);
+        self.mailbox.borrow_mut().replies.remove(&number)
+    }
+
     /// Sends a request as the operator without waiting for the reply.
-    fn post(&mut self, request: Request) -> u64 {
+    pub(crate) fn post(&mut self, request: Request) -> u64 {
         self.next_request += 1;
         self.mailbox.borrow_mut().requests.push_back((self.next_request, request));
         self.world.feed(self.operator, Input::Continue);
@@ -370,6 +376,12 @@ impl Cluster {
     pub fn order(&mut self, json: &Value) {
         self.world.note("operator", &json.to_string());
         self.post(Request::MonCommand { cmd: json.to_string(), data: Bytes::new() });
+    }
+
+    /// The same for the manager.
+    pub fn order_manager(&mut self, json: &Value) {
+        self.world.note("operator", &json.to_string());
+        self.post_mgr_command(json);
     }
 
     /// Runs a monitor command; panics if it fails.
@@ -530,6 +542,9 @@ impl Cluster {
             for pg in (0..plan.pg_num).map(|seed| PgId::new(*pool, seed)) {
                 let acting = map.pg_to_up_acting(pg).acting;
                 assert_eq!(acting.len(), usize::from(plan.size), "PG {pg} is on {acting:?} only");
+                // A scrub may be recording a digest.
+                let hosts: Vec<HostId> = acting.iter().map(|osd| self.osds[*osd as usize]).collect();
+                self.world.run_while(Duration::from_secs(10), |world| replicas::are_level(world, pg.into(), &hosts));
                 for osd in &acting[1..] {
                     let (one, other) = (self.osds[acting[0] as usize], self.osds[*osd as usize]);
                     replicas::compare(&self.world, SpgId::from(pg), one, other);

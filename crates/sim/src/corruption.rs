@@ -12,9 +12,13 @@ use crate::rng::Rng;
 
 type Name = (Coll, GHObject);
 
-/// What may happen to the objects of a collection.
+/// What may happen to each object.
+pub type Allowed<'a> = &'a dyn Fn(Coll, &GHObject) -> Damage;
+
+/// What may happen to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Damage {
+    None,
     /// Only what causes read errors.
     Unreadable,
     /// Only that they lose their second half, which reads of that half detect.
@@ -71,24 +75,23 @@ impl CorruptObjects {
     }
 
     /// Corrupts a random object in both `stores`, which represent the same disk. Returns a description.
-    pub fn corrupt(
-        &mut self,
-        stores: [&mut MemStore; 2],
-        rng: &mut Rng,
-        allowed: &dyn Fn(Coll) -> Damage,
-    ) -> Option<String> {
+    pub fn corrupt(&mut self, stores: [&mut MemStore; 2], rng: &mut Rng, allowed: Allowed) -> Option<String> {
         let [now, durable] = stores;
         let (coll, oid) = any(now, rng)?;
         if !exists(durable, coll, &oid) {
             return None;
         }
+        let is_empty = now.stat(coll, &oid).is_ok_and(|stat| stat.is_some_and(|stat| stat.size == 0));
         let mut each = |f: &dyn Fn(&mut MemStore)| [&mut *now, &mut *durable].into_iter().for_each(f);
-        let kind = match allowed(coll) {
+        let kind = match allowed(coll, &oid) {
+            Damage::None => return None,
             Damage::Unreadable => rng.below(2),
             Damage::Truncated => TRUNCATED,
             Damage::Any => rng.below(12),
         };
         let what = match kind {
+            // An empty object has no blocks.
+            0 if is_empty => return None,
             0 => {
                 each(&|s| s.make_data_unreadable(coll, &oid).expect(EXISTS));
                 "its data cannot be read"

@@ -12,7 +12,7 @@ use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Reader, Role, Store, Superblock};
 use types::{GHObject, Uuid};
 
-use crate::corruption::{CorruptObjects, Damage};
+use crate::corruption::{Allowed, CorruptObjects};
 use crate::rng::Rng;
 
 const VALID: &str = "cores submit only valid transactions";
@@ -33,8 +33,8 @@ pub trait SimStore {
     /// Makes all submitted transactions durable; returns their tokens in order.
     fn commit(&mut self) -> Vec<Token>;
     /// Corrupts something silently, and returns a description if anything was changed. The model
-    /// store keeps to what is `allowed` in each collection.
-    fn corrupt(&mut self, rng: &mut Rng, allowed: &dyn Fn(Coll) -> Damage) -> Option<String>;
+    /// store keeps to what is `allowed` for each object.
+    fn corrupt(&mut self, rng: &mut Rng, allowed: Allowed) -> Option<String>;
     /// Whether an object is known to be corrupt.
     fn is_corrupt(&self, _coll: Coll, _oid: &GHObject) -> bool {
         false
@@ -124,7 +124,7 @@ impl SimStore for ModelDisk {
             .collect()
     }
 
-    fn corrupt(&mut self, rng: &mut Rng, allowed: &dyn Fn(Coll) -> Damage) -> Option<String> {
+    fn corrupt(&mut self, rng: &mut Rng, allowed: Allowed) -> Option<String> {
         // Only durable data can be corrupted.
         self.pending.is_empty().then_some(())?;
         self.corrupt_objects.corrupt([&mut self.visible, &mut self.durable], rng, allowed)
@@ -228,7 +228,7 @@ impl SimStore for StoreDisk {
         tokens.into_iter().map(Token).collect()
     }
 
-    fn corrupt(&mut self, rng: &mut Rng, _allowed: &dyn Fn(Coll) -> Damage) -> Option<String> {
+    fn corrupt(&mut self, rng: &mut Rng, _allowed: Allowed) -> Option<String> {
         let (block, pages) = (&self.disk.block, self.disk.block.used_pages());
         if pages.is_empty() {
             return None;

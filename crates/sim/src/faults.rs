@@ -19,6 +19,8 @@ pub struct Faults {
     pools: Vec<String>,
     /// Commands that revert what the operator did.
     undo: Vec<Value>,
+    /// The hosts whose clocks may jump, besides OSDs.
+    clocks: [HostId; 2],
     /// A temporary pool with the next step of its life, and the number of those before it.
     aside: Option<Aside>,
     asides: usize,
@@ -98,12 +100,28 @@ impl Faults {
         // Every scenario kills something.
         kinds.push(*rng.pick(&[Kind::Kill, Kind::Power, Kind::Blackout]));
         let pools = (0..c.work.borrow().pools.len()).map(Cluster::pool_name).collect();
-        Self { kinds, pools, undo: Vec::new(), aside: None, asides: 0 }
+        Self { kinds, pools, undo: Vec::new(), clocks: [c.mons[0], c.clients[0]], aside: None, asides: 0 }
     }
 
     /// Pools also reach their quotas from now on.
     pub fn reach_quotas(&mut self) {
         self.kinds.push(Kind::Quota);
+    }
+
+    /// For clusters that discard old maps. A client whose clock jumps may have been suspended, and gives up if it cannot
+    /// see in each map that it was not blocklisted meanwhile.
+    pub fn keep_clocks_of_clients(&mut self) {
+        self.clocks[1] = self.clocks[0];
+    }
+
+    /// No disk is wiped from now on.
+    pub fn keep_disks(&mut self) {
+        self.kinds.retain(|kind| *kind != Kind::Wipe);
+    }
+
+    /// Pools keep their `min_size` from now on.
+    pub fn keep_min_size(&mut self) {
+        self.kinds.retain(|kind| *kind != Kind::MinSize);
     }
 
     /// Injects one fault, or ends one.
@@ -157,7 +175,7 @@ impl Faults {
                 c.world.fault_rates = if rng.percent(60) { FaultRates::high() } else { FaultRates::default() };
             }
             Kind::Clock => {
-                let host = *rng.pick(&[c.mons[0], c.osds[osd], c.clients[0]]);
+                let host = *rng.pick(&[self.clocks[0], c.osds[osd], self.clocks[1]]);
                 let far = *rng.pick(&[1_000_000, 10_000_000_000, 86_400_000_000_000]);
                 let by = rng.below(far) as i64;
                 c.world.jump_clock(host, if rng.percent(50) { by } else { -by });

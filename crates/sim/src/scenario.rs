@@ -10,7 +10,9 @@ use crate::cluster::{Cluster, Plan, PoolPlan};
 use crate::faults::Faults;
 use crate::history::Counts;
 use crate::invariants::{lost_writes, scrubs};
+use crate::maintenance::Maintenance;
 use crate::rng::Rng;
+use crate::sick_disk::{SickDisk, Victims};
 use crate::trace::Trace;
 use crate::world::FaultRates;
 
@@ -30,15 +32,42 @@ pub fn run(seed: u64) -> Summary {
 
 /// As [`run`], with a trace that is passed to `show` on a failure.
 pub fn run_traced(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
-    run_sized(seed, false, trace, show)
+    run_as(Shape::Usual, seed, trace, show)
 }
 
 /// As [`run_traced`], on a cluster with many OSDs and PGs, where most faults affect only some PGs.
 pub fn run_wide(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
-    run_sized(seed, true, trace, show)
+    run_as(Shape::Wide, seed, trace, show)
 }
 
-fn run_sized(seed: u64, wide: bool, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
+/// As [`run_traced`], with several times as many faults, among them those of a quorum of monitors and the
+/// [`maintenance`](crate::maintenance) of a cluster.
+pub fn run_long(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
+    run_as(Shape::Long, seed, trace, show)
+}
+
+/// As [`run_long`], with a [`SickDisk`].
+pub fn run_sick(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
+    // Other properties depend on the seed's remainders, so this one should not.
+    let victims = *Rng::new(seed).pick(&[Victims::Any, Victims::Old]);
+    run_as(Shape::Sick(victims), seed, trace, show)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    Usual,
+    Wide,
+    Long,
+    Sick(Victims),
+}
+
+impl Shape {
+    fn is_long(self) -> bool {
+        matches!(self, Self::Long | Self::Sick(_))
+    }
+}
+
+fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
     struct Shown<'a>(Cluster, &'a mut dyn FnMut(&Trace));
     impl Drop for Shown<'_> {
         fn drop(&mut self) {
@@ -68,8 +97,14 @@ fn run_sized(seed: u64, wide: bool, trace: Trace, show: &mut dyn FnMut(&Trace)) 
         plan.options.push(("osd_copyfrom_max_chunk".to_owned(), "2000".to_owned()));
     }
     let mut pools = pools(&mut rng, plan.osds);
-    if wide {
-        widen(&mut plan, &mut pools, &mut rng);
+    match shape {
+        Shape::Usual => {}
+        Shape::Wide => widen(&mut plan, &mut pools, &mut rng),
+        Shape::Long => lengthen(&mut plan, &mut rng),
+        Shape::Sick(victims) => {
+            lengthen(&mut plan, &mut rng);
+            victims.prepare(&mut plan, &mut pools);
+        }
     }
     let mut shown = Shown(Cluster::with_trace(seed, &plan, trace), show);
     let c = &mut shown.0;
@@ -77,7 +112,7 @@ fn run_sized(seed: u64, wide: bool, trace: Trace, show: &mut dyn FnMut(&Trace)) 
     c.wait_up(plan.osds as u64);
     pools.iter().for_each(|pool| c.create_pool_as(pool));
     c.wait_clean();
-    play(c, &mut rng, extras);
+    play(c, &mut rng, shape, extras);
     Summary { trace_hash: c.world.trace.hash(), counts: c.work.borrow().history.counts, took: c.world.now() }
 }
 
@@ -171,6 +206,25 @@ fn widen(plan: &mut Plan, pools: &mut Vec<PoolPlan>, rng: &mut Rng) {
     }
 }
 
+fn lengthen(plan: &mut Plan, rng: &mut Rng) {
+    plan.mons = *rng.pick(&[1, 3, 3]);
+    plan.osds += rng.below(2) as usize;
+    // Most of a run's time goes to the clients' operations.
+    plan.mix.think = plan.mix.think.max(Duration::from_millis(60) * plan.clients as u32);
+    // Things that take a real cluster hours happen within one run, and work is done in many small steps.
+    let groups: [&[(&str, &str)]; 5] = [
+        &[("mon_min_osdmap_epochs", "3"), ("paxos_service_trim_min", "1"), ("osd_beacon_report_interval", "3")],
+        &[("osd_map_message_max", "2")],
+        &[("osd_backfill_scan_min", "1"), ("osd_backfill_scan_max", "2")],
+        &[("osd_target_transaction_size", "2"), ("osd_delete_sleep", "0.5")],
+        &[("osd_min_pg_log_entries", "3"), ("osd_max_pg_log_entries", "6"), ("osd_pg_log_trim_min", "1")],
+    ];
+    for (name, value) in groups.into_iter().filter(|_| rng.percent(40)).flatten() {
+        plan.options.retain(|(n, _)| n != name);
+        plan.options.push(((*name).to_owned(), (*value).to_owned()));
+    }
+}
+
 fn pools(rng: &mut Rng, osds: usize) -> Vec<PoolPlan> {
     let count = 1 + usize::from(rng.percent(25));
     let pool = |rng: &mut Rng| {
@@ -183,7 +237,7 @@ fn pools(rng: &mut Rng, osds: usize) -> Vec<PoolPlan> {
 
 /// Injects faults during the workload, then heals them, and checks that the cluster becomes clean and clients can
 /// write.
-fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
+fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     c.load(true);
     c.run(1);
     let snaps = c.work.borrow().mix.snaps;
@@ -194,17 +248,38 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
     if extras.quotas {
         faults.reach_quotas();
     }
-    for _ in 0..rng.between(4, 12) {
+    let mut maintenance = shape.is_long().then(|| Maintenance::new(rng));
+    if shape.is_long() {
+        faults.keep_clocks_of_clients();
+    }
+    let mut sick = None;
+    if let Shape::Sick(victims) = shape {
+        sick = Some(SickDisk::new(c, rng, victims));
+        faults.keep_disks();
+        if victims == Victims::Any {
+            faults.keep_min_size();
+            maintenance.iter_mut().for_each(Maintenance::keep_size);
+        }
+    }
+    let steps = if shape.is_long() { rng.between(15, 50) } else { rng.between(4, 12) };
+    for _ in 0..steps {
         if extras.lost_sessions {
             c.world.lose_sessions(20);
         }
-        faults.one(c, rng);
+        match maintenance.as_mut().filter(|_| rng.percent(35)) {
+            Some(maintenance) => maintenance.one(c, rng),
+            None => faults.one(c, rng),
+        }
+        sick.iter_mut().for_each(|disk| disk.damage(c, rng));
         // Often several faults overlap.
         let longest = *rng.pick(&[50, 1_000, 4_000, 15_000]);
         c.world.run_for(Duration::from_millis(rng.between(0, longest)));
     }
     c.world.lose_sessions(0);
     faults.undo(c);
+    if let Some(maintenance) = maintenance {
+        maintenance.undo(c);
+    }
     c.heal();
     c.world.fault_rates = FaultRates::default();
     c.start_all();
@@ -213,6 +288,9 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
     // An OSD that was to stop while it did not reach the monitors ends 5 s later.
     c.run(6);
     c.start_all();
+    if sick.is_some_and(|disk| !disk.heal(c)) {
+        return c.check_history();
+    }
     while c.acked() < before + 20 {
         if c.world.now() >= healed + LIVELY_AFTER {
             c.check_history();
@@ -237,7 +315,9 @@ fn play(c: &mut Cluster, rng: &mut Rng, extras: Extras) {
         c.end_watches(work, 0);
     }
     c.settle();
-    scrubs::found_nothing(&c.world);
+    if !matches!(shape, Shape::Sick(_)) {
+        scrubs::found_nothing(&c.world);
+    }
     lost_writes::none_reported(&c.world);
     if snaps != Snaps::None || copies.is_some() {
         c.remove_snapshots();

@@ -13,8 +13,8 @@ pub struct Trace {
     pub keep_text: bool,
     pub limit: usize,
     text: VecDeque<String>,
-    /// Whether nodes may log errors. Otherwise an error fails the run.
-    pub errors_allowed: bool,
+    /// Nodes may log errors that contain this text. Any other error fails the run.
+    pub allowed_error: Option<&'static str>,
 }
 
 impl Trace {

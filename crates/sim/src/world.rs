@@ -16,7 +16,7 @@ use os::Coll;
 use shell::Limits;
 use types::EntityAddr;
 
-use crate::corruption::Damage;
+use crate::corruption::{Allowed, Damage};
 use crate::disk::SimStore;
 use crate::host::{self, Host, Maker};
 use crate::invariants::{self, Invariant};
@@ -216,7 +216,7 @@ impl World {
 
     /// Corrupts a random part of a host's disk.
     pub fn corrupt(&mut self, host: HostId) {
-        self.corrupt_in(host, &|_| Damage::Unreadable);
+        self.corrupt_in(host, &|_, _| Damage::Unreadable);
     }
 
     /// As [`Self::corrupt`], but in PGs that the OSD does not lead, the corruption may also be of a kind that no read
@@ -224,15 +224,15 @@ impl World {
     pub fn corrupt_silently(&mut self, host: HostId) {
         let followed = |osd: &osd::Osd| osd.pgs().filter(|pg| !pg.is_primary()).map(|pg| Coll::Pg(pg.id())).collect();
         let followed: BTreeSet<Coll> = self.osd(host).map(followed).unwrap_or_default();
-        self.corrupt_in(host, &|coll| if followed.contains(&coll) { Damage::Any } else { Damage::Unreadable });
+        self.corrupt_in(host, &|coll, _| if followed.contains(&coll) { Damage::Any } else { Damage::Unreadable });
     }
 
     /// Shortens a random object on a host's model store, also in PGs that it leads.
     pub fn truncate_object(&mut self, host: HostId) {
-        self.corrupt_in(host, &|_| Damage::Truncated);
+        self.corrupt_in(host, &|_, _| Damage::Truncated);
     }
 
-    fn corrupt_in(&mut self, host: HostId, allowed: &dyn Fn(Coll) -> Damage) {
+    pub(crate) fn corrupt_in(&mut self, host: HostId, allowed: Allowed) {
         if let Some(what) = self.hosts[host].disk.corrupt(&mut self.rng, allowed) {
             self.note_of(host, &what);
         }

@@ -21,7 +21,8 @@ impl Invariant for Epochs {
             for pg in osd.pgs() {
                 let (id, map) = (pg.id(), pg.map());
                 let mapping = map.pg_to_up_acting(id.pgid);
-                if map.pg_exists(id.pgid) {
+                // A copy that is being deleted takes no part in intervals.
+                if map.pg_exists(id.pgid) && !pg.is_deleting() {
                     assert_eq!(pg.up(), mapping.up, "pg {id} on osd.{me}: its up set at e{}", map.epoch);
                     assert_eq!(pg.acting(), mapping.acting, "pg {id} on osd.{me}: its acting set at e{}", map.epoch);
                 }
@@ -32,9 +33,10 @@ impl Invariant for Epochs {
                     pg.info().last_epoch_started <= map.epoch,
                     "pg {id} on osd.{me}: last_epoch_started is in the future"
                 );
-                // A new incarnation has forgotten what was not durable.
+                // A new incarnation has forgotten what was not durable. A copy that has never been active may have replaced
+                // a deleted one.
                 let key = (host, world.incarnation(host), id);
-                if let Some((epoch, started)) = self.seen.get(&key) {
+                if let Some((epoch, started)) = self.seen.get(&key).filter(|_| pg.info().last_epoch_started > 0) {
                     assert!(*epoch <= map.epoch, "pg {id} on osd.{me} went back from e{epoch} to e{}", map.epoch);
                     let les = h.last_epoch_started;
                     assert!(*started <= les, "pg {id} on osd.{me}: last_epoch_started went from {started} to {les}");

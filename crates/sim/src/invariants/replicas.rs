@@ -48,6 +48,12 @@ impl Invariant for Replicas {
     }
 }
 
+/// Whether the copies of a PG on these hosts have applied the same writes.
+pub fn are_level(world: &World, id: SpgId, hosts: &[HostId]) -> bool {
+    let last = |host: &HostId| Some(world.osd(*host)?.pgs().find(|pg| pg.id() == id)?.info().last_update);
+    hosts.iter().all(|host| last(host) == last(&hosts[0]))
+}
+
 /// Panics if two copies of a PG differ, or one cannot be read.
 pub fn compare(world: &World, id: SpgId, one: HostId, other: HostId) {
     if let Some((host, name)) = compare_readable(world, id, one, other, &|_, _| false).first() {

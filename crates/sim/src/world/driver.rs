@@ -192,7 +192,8 @@ impl World {
             Effect::AdminReply { body, .. } => self.trace.admin(&body),
             Effect::Log { level, text } => {
                 self.trace.line(self.now, &self.hosts[host].label, &format!("{level:?}: {text}"));
-                assert!(level < Level::Error || self.trace.errors_allowed, "{}: {text}", self.hosts[host].label);
+                let is_allowed = self.trace.allowed_error.is_some_and(|allowed| text.contains(allowed));
+                assert!(level < Level::Error || is_allowed, "{}: {text}", self.hosts[host].label);
             }
             Effect::Sent { via, msg, frame, .. } => {
                 let sent = Sent { host, via, msg: &msg, frame: &frame };
