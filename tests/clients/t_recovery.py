@@ -112,3 +112,43 @@ def an_unreadable_last_block_is_replaced_when_a_part_of_it_has_changed(t):
 
         assert_copies_are_intact(c)
         assert 0 < total(c, 'num_bytes_recovered') <= BLOCK
+
+
+@test
+def with_a_bad_block_in_the_only_copy_a_read_and_a_backfill_wait_for_the_osd_that_is_down(t):
+    short_log = [x for name in ('osd_min_pg_log_entries', 'osd_max_pg_log_entries', 'osd_pg_log_trim_min')
+                 for x in ('--set', f'{name}=2')]
+    with Cluster(t.binary, options=short_log) as c, rados.Rados(conffile=c.conf) as client:
+        c.pool('p', pgs=1, size=2, min_size=1)
+        c.ask('osd', 'set', 'noout')
+        c.wait_clean()
+        io = client.open_ioctx('p')
+        objects = {name: content(name, SIZE) for name in ('moved', 'read', *'abcdefgh')}
+        for name, data in objects.items():
+            io.write_full(name, data)
+        pg = pgs(c)[0]
+        primary, replica = pg['acting']
+        c.stop(f'osd.{replica}')
+        c.stop(f'osd.{primary}')
+        for name in ('moved', 'read'):
+            damage_block(c, primary, objects[name][BLOCK:2 * BLOCK])
+        c.start(f'osd.{primary}')
+
+        results = []
+        reading = io.aio_read('read', SIZE, 0, lambda _, data: results.append(data))
+        c.wait('an unfound object', lambda: total(c, 'num_objects_unfound') == 1, 30)
+        assert not reading.is_complete()
+        c.start(f'osd.{replica}')
+        reading.wait_for_complete_and_cb()
+        assert results == [objects['read']]
+        c.wait_clean()
+
+        c.stop(f'osd.{replica}')
+        c.ask('osd', 'out', replica)
+        c.wait('backfill to stop', lambda: 'backfill_unfound' in pgs(c)[0]['state'], 30)
+        assert f'osd.{replica} may have it, but is down' in c.spirula('explain', rc=None).text
+        c.ceph('pg', pg['pgid'], 'mark_unfound_lost', 'delete', rc=22)
+        c.start(f'osd.{replica}')
+        c.wait_clean()
+        assert_copies_are_intact(c)
+        assert all(io.read(name, SIZE) == data for name, data in objects.items())

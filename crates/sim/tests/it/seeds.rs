@@ -12,6 +12,12 @@ fn a_few_fixed_seeds_break_no_rule() {
 }
 
 #[test]
+fn long_scenarios_break_no_rule() {
+    sim::scenario::run_long(3, sim::Trace::default(), &mut |_| {});
+    sim::scenario::run_sick(6, sim::Trace::default(), &mut |_| {});
+}
+
+#[test]
 fn a_seed_that_nobody_has_seen_breaks_no_rule() {
     let seed = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |t| t.as_nanos() as u64 >> 10);
     println!("again: cargo xtask sim --seed {seed}");
