@@ -4,8 +4,9 @@
 //! A bad copy counts as missing until it is replaced. So clients wait for it as for any recovery, and nobody reads it.
 //! (Ceph: `PG::repair_object`, `PrimaryLogPG::rep_repair_primary_object`)
 
+use denc::ByteStr;
 use os::{Coll, ObjectRead};
-use types::{EVersion, HObject, MissingItem, OsdId};
+use types::{EVersion, HObject, MissingItem, OsdId, object_flag};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -148,6 +149,30 @@ impl PgCopy {
         let (coll, oid) = (self.coll(), soid.clone().into());
         let found = (store.stat(coll, &oid), read_object_info(store, coll, &oid));
         matches!(found, (Ok(Some(stat)), Ok(Some(oi))) if stat.size != oi.size)
+    }
+
+    /// Reads all of our copy: whether it is readable, has this version, and matches the size and data digest in its info.
+    pub(crate) fn is_intact(&mut self, store: &dyn ObjectRead, soid: &HObject, version: EVersion) -> bool {
+        const PIECE: u64 = 1 << 20;
+        const KEYS: usize = 1024;
+        let (coll, oid) = (self.coll(), soid.clone().into());
+        let Ok(Some(oi)) = read_object_info(store, coll, &oid) else { return false };
+        if oi.version != version || self.has_wrong_size(store, soid) || self.contexts.load(store, coll, soid).is_err() {
+            return false;
+        }
+        let mut crc = u32::MAX;
+        for off in (0..oi.size).step_by(PIECE as usize) {
+            let Ok(Some(data)) = store.read(coll, &oid, off, PIECE) else { return false };
+            crc = types::crc32c(crc, &data);
+        }
+        let mut after: Option<ByteStr> = None;
+        loop {
+            match store.omap_range(coll, &oid, after.as_ref().map(ByteStr::as_bytes), KEYS) {
+                Ok((mut pairs, true)) => after = pairs.pop().map(|(key, _)| key),
+                Ok(_) => return !oi.test_flag(object_flag::DATA_DIGEST) || oi.data_digest == crc,
+                Err(_) => return false,
+            }
+        }
     }
 
     /// The version of our copy if it has missed the write `need`, so that an operator can revert to it; otherwise 0.

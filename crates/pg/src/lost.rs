@@ -56,7 +56,9 @@ impl Primary {
             return Err((EINVAL, format!("pg has {count} {why}")));
         }
         for soid in unfound {
-            self.give_up_object(pg, env, soid, how);
+            if how == Lost::Delete || !self.keep_readable_copy(pg, env, &soid) {
+                self.give_up_object(pg, env, soid, how);
+            }
         }
         pg.info.stats.stats_invalid = true;
         self.resume(pg, env);
@@ -68,6 +70,27 @@ impl Primary {
 }
 
 impl Primary {
+    /// Takes our own copy back if it can be read again: a disk's errors may pass.
+    fn keep_readable_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
+        let Some(need) = pg.missing.get(soid).map(|item| item.need) else { return false };
+        if !pg.is_intact(env.store, soid, need) {
+            pg.contexts.forget(soid);
+            return false;
+        }
+        env.cluster_log(Level::Info, format!("{} {soid} can be read again, and is kept", pg.id.pgid));
+        self.found_here(pg, soid, need);
+        true
+    }
+
+    /// Our copy has the version that we lacked, once the transaction under way has committed.
+    fn found_here(&mut self, pg: &mut PgCopy, soid: &HObject, version: EVersion) {
+        pg.contexts.forget(soid);
+        pg.got(soid, version);
+        self.missing_loc.add_location(soid, pg.whoami);
+        self.recovery.land(soid);
+        pg.then.push(OnCommit::Recovered { reset: pg.last_peering_reset, soid: soid.clone() });
+    }
+
     fn give_up_object(&mut self, pg: &mut PgCopy, env: &mut Env, soid: HObject, how: Lost) {
         let Some(item) = self.missing_loc.needs(&soid).cloned() else { return };
         let holders = self.newest_held(pg, &soid);
@@ -150,11 +173,7 @@ impl Primary {
         let Some(attr) = raw.ok().flatten().and_then(|raw| at_version(raw, need)) else { return false };
         let attrs = SortedMap::from([(OI_ATTR.into(), attr)]);
         pg.txn.push(TxOp::SetAttrs { coll, oid: soid.clone().into(), attrs });
-        pg.contexts.forget(soid);
-        pg.got(soid, need);
-        self.missing_loc.add_location(soid, pg.whoami);
-        self.recovery.land(soid);
-        pg.then.push(OnCommit::Recovered { reset: pg.last_peering_reset, soid: soid.clone() });
+        self.found_here(pg, soid, need);
         true
     }
 }
