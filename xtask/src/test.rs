@@ -37,8 +37,12 @@ const DISKS: &[&[&str]] = &[DIRECT, &["--no-direct"], &["--disks"], &["--lie"]];
 /// Names of scenarios, and the simulator's flags for them.
 const SCENARIOS: &[(&str, &str)] = &[("seeds", ""), ("seeds: monitors", "--mons"), ("seeds: wide", "--wide")];
 /// A seed takes up to a minute. The unit tests have a few.
-const LONG_SCENARIOS: &[(&str, &str)] =
-    &[("seeds: long", "--long"), ("seeds: sick disk", "--sick"), ("seeds: explain", "--explain")];
+const LONG_SCENARIOS: &[(&str, &str)] = &[
+    ("seeds: long", "--long"),
+    ("seeds: sick disk", "--sick"),
+    ("seeds: full disks", "--full"),
+    ("seeds: explain", "--explain"),
+];
 
 const TEST: Shares = Shares {
     clients: 120,
@@ -55,7 +59,7 @@ const SOAK: Shares = Shares {
     crashes: 60,
     power_cuts: 15,
     disks: DISKS,
-    seeds: 75,
+    seeds: 65,
     from: 1000,
     long_scenarios: LONG_SCENARIOS,
     fuzz: 100,

@@ -1,9 +1,10 @@
 //! Runs random scenarios: `sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] [--mons 1]
-//! [--wide 1] [--long 1] [--sick 1] [--explain 1] [--bug NAME]`.
+//! [--wide 1] [--long 1] [--sick 1] [--full 1] [--explain 1] [--bug NAME]`.
 //!
 //! With `--seconds`, new scenarios start until that time is over; with `--mons 1` the scenarios are those about
 //! monitors; with `--wide 1` clusters have many OSDs and PGs; with `--long 1` there are more faults, and maintenance;
-//! `--sick 1` adds a disk that damages objects; with `--explain 1` what `explain` calls safe is carried out.
+//! `--sick 1` adds a disk that damages objects, `--full 1` disks that fill up; with `--explain 1` what `explain` calls
+//! safe is carried out.
 //!
 //! Without a first seed it is chosen by the clock: each sweep looks somewhere else, and says where. A seed
 //! that breaks a rule is run again with its trace, of which the last lines are printed. With a bug that is
@@ -39,6 +40,7 @@ enum Kind {
     Wide,
     Long,
     Sick,
+    Full,
     /// What is called safe is carried out.
     Explain,
 }
@@ -48,6 +50,7 @@ const KINDS: &[(&str, Kind)] = &[
     ("--wide", Kind::Wide),
     ("--long", Kind::Long),
     ("--sick", Kind::Sick),
+    ("--full", Kind::Full),
     ("--explain", Kind::Explain),
 ];
 
@@ -82,7 +85,7 @@ impl Bug {
 }
 
 const USAGE: &str = "usage: sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] \
-                     [--mons 1] [--wide 1] [--long 1] [--sick 1] [--explain 1] [--bug NAME]";
+                     [--mons 1] [--wide 1] [--long 1] [--sick 1] [--full 1] [--explain 1] [--bug NAME]";
 
 fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -178,6 +181,7 @@ fn one(seed: u64, args: &Args) -> bool {
         Kind::Wide => scenario::run_wide,
         Kind::Long => scenario::run_long,
         Kind::Sick => scenario::run_sick,
+        Kind::Full => scenario::run_full,
         Kind::Explain => return explained(seed),
     };
     let lines = args.trace;
@@ -214,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_seed_is_run_again_with_the_same_scenarios() {
-        for kind in ["", " --mons 1", " --wide 1", " --long 1", " --sick 1"] {
+        for kind in ["", " --mons 1", " --wide 1", " --long 1", " --sick 1", " --full 1"] {
             let args = args(kind.split_whitespace().map(str::to_owned)).expect("valid options");
             assert_eq!(args.again(7), format!("cargo xtask sim --seed 7{kind} [--trace LINES]"));
         }

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::client::{Mix, Snaps};
 use crate::cluster::{Cluster, Plan, PoolPlan};
 use crate::faults::Faults;
@@ -53,17 +55,23 @@ pub fn run_sick(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summar
     run_as(Shape::Sick(victims), seed, trace, show)
 }
 
+/// As [`run_long`], on disks that fill up. In the end, clients must be able to delete their objects.
+pub fn run_full(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
+    run_as(Shape::Full, seed, trace, show)
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Shape {
     Usual,
     Wide,
     Long,
     Sick(Victims),
+    Full,
 }
 
 impl Shape {
     fn is_long(self) -> bool {
-        matches!(self, Self::Long | Self::Sick(_))
+        matches!(self, Self::Long | Self::Sick(_) | Self::Full)
     }
 }
 
@@ -90,7 +98,7 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
         // Clients have too few objects to reach the default, at which a PG gets another primary during recovery.
         plan.options.push(("osd_force_auth_primary_missing_objects".to_owned(), "0".to_owned()));
     }
-    let extras = Extras::of(seed);
+    let extras = if shape == Shape::Full { Extras::default() } else { Extras::of(seed) };
     plan.mix.calls = extras.calls;
     if extras.copies {
         // Sources change while they are read piece by piece.
@@ -101,6 +109,10 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
         Shape::Usual => {}
         Shape::Wide => widen(&mut plan, &mut pools, &mut rng),
         Shape::Long => lengthen(&mut plan, &mut rng),
+        Shape::Full => {
+            lengthen(&mut plan, &mut rng);
+            shrink_disks(&mut plan);
+        }
         Shape::Sick(victims) => {
             lengthen(&mut plan, &mut rng);
             victims.prepare(&mut plan, &mut pools);
@@ -117,7 +129,7 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
 }
 
 /// What is added to some scenarios.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Extras {
     /// Clients call methods of object classes.
     calls: bool,
@@ -225,6 +237,14 @@ fn lengthen(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
+fn shrink_disks(plan: &mut Plan) {
+    (plan.model_disks, plan.model_disk_bytes) = (true, Some(32 << 20));
+    let think = Duration::from_millis(40) * plan.clients as u32;
+    plan.mix = Mix { objects: 400, bytes: 100_000, think, fills: true, ..Mix::default() };
+    plan.options.retain(|(name, _)| name != "osd_recovery_max_chunk");
+    plan.options.push(("osd_recovery_max_chunk".to_owned(), "65536".to_owned()));
+}
+
 fn pools(rng: &mut Rng, osds: usize) -> Vec<PoolPlan> {
     let count = 1 + usize::from(rng.percent(25));
     let pool = |rng: &mut Rng| {
@@ -288,6 +308,9 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     // An OSD that was to stop while it did not reach the monitors ends 5 s later.
     c.run(6);
     c.start_all();
+    if shape == Shape::Full {
+        delete_objects(c);
+    }
     if sick.is_some_and(|disk| !disk.heal(c)) {
         return c.check_history();
     }
@@ -325,6 +348,18 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
         c.compare_replicas();
     }
     c.wait_deleted();
+}
+
+fn delete_objects(c: &mut Cluster) {
+    // A PG may lack members because it does not fit on their disks.
+    let pools = c.work.borrow().pools.len();
+    for pool in (0..pools).map(Cluster::pool_name) {
+        c.order(&json!({"prefix": "osd pool set", "pool": pool, "var": "min_size", "val": "1"}));
+    }
+    c.work.borrow_mut().deleting = true;
+    c.load(true);
+    c.run(100);
+    c.start_all();
 }
 
 /// The maximum time from the last fault to the next writes.
