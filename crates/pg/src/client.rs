@@ -536,6 +536,7 @@ impl Primary {
             Executed::Blocked(Blocked::Remote(source)) => {
                 let token = env.tokens.next();
                 env.out.push(PgOutput::Fetch { token, source });
+                op.delayed(env.now, "waiting for the source of a copy");
                 pg.reads.copies.insert(token, op);
             }
             Executed::Drop => {

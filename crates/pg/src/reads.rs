@@ -13,6 +13,7 @@ use crate::env::{Env, PgOutput};
 use crate::object::Lock;
 use crate::ops::{Copied, Prefetched, ReadRange};
 use crate::pg::{Pg, Role};
+use crate::track::Event;
 
 /// Bulk reads for client ops under way.
 #[derive(Debug, Default)]
@@ -92,9 +93,10 @@ impl Pg {
 
     /// Answers `PgOutput::Fetch`.
     pub fn fetched(&mut self, env: &mut Env, token: Token, copied: Copied) {
-        if let Some(op) = self.pg.reads.copies.remove(&token)
+        if let Some(mut op) = self.pg.reads.copies.remove(&token)
             && let Role::Primary(p) = &mut self.role
         {
+            op.trace.mark(env.now, Event::Started);
             p.serve_op(&mut self.pg, env, ClientOp { copied: Some(Box::new(copied)), ..op });
         }
         self.run_ready(env);

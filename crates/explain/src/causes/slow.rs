@@ -77,6 +77,9 @@ fn bottlenecks(f: &Facts, osd: OsdId, op: &SlowOp) -> Vec<Bottleneck> {
         return ids.map(Bottleneck::Replica).collect();
     }
     let pg_state = |reason: &str| {
+        if reason.contains("source of a copy") {
+            return vec![Bottleneck::Pg("the PG of the object that they copy".to_owned())];
+        }
         let pg = f.pgs.iter().find(|(id, _)| op.description.contains(&format!(" {id}")));
         let text = pg.map_or_else(|| reason.to_owned(), |(id, pg)| format!("PG {id} ({})", pg.state_text));
         vec![Bottleneck::Pg(text)]
@@ -148,4 +151,16 @@ fn advice(f: &Facts, bottleneck: &Bottleneck, culprit: Option<OsdId>, reporter: 
 pub(super) fn stop_slow_osd(f: &Facts, osd: OsdId) -> Advice {
     let does = format!("takes osd.{osd} out of the way at once; its PGs continue with their other copies");
     Advice::new(Command::stop_osd(f, osd), does, safety::stop(f, osd)).with_risk("one copy fewer until it is back")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_waits_for_its_source_blames_neither_a_disk_nor_its_own_pg() {
+        let place = "its PG's state on osd.1 (waiting for the source of a copy)".to_owned();
+        let found = bottlenecks(&Facts::default(), 1, &SlowOp { place, ..SlowOp::default() });
+        assert_eq!(found, [Bottleneck::Pg("the PG of the object that they copy".to_owned())]);
+    }
 }

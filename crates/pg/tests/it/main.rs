@@ -330,6 +330,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.with_pg(primary, |pg, env| might = show::might_have_unfound(&pg.query(env.now)));
             return Some(might);
         }
+        ["in_flight"] => {
+            let mut ops = Vec::new();
+            c.with_pg(primary, |pg, env| ops.extend(pg.ops_in_flight().iter().map(|op| op.explain(env.now, primary))));
+            let places: Vec<&str> = ops.iter().filter_map(|op| Some(op.split_once(" s in ")?.1)).collect();
+            return Some(places.join("; "));
+        }
         ["unfound"] => {
             let mut unfound = String::new();
             c.with_pg(primary, |pg, _| unfound = show::unfound(&pg.list_unfound(None, 100)));
