@@ -91,7 +91,8 @@ const ALL: &[Kind] = &[
     Kind::Wipe,
 ];
 
-const FLAGS: &[&str] = &["noup", "nodown", "noout", "noin", "norecover", "nobackfill", "norebalance", "pause"];
+pub(crate) const FLAGS: &[&str] =
+    &["noup", "nodown", "noout", "noin", "norecover", "nobackfill", "norebalance", "pause"];
 
 impl Faults {
     pub fn new(c: &Cluster, rng: &mut Rng) -> Self {

@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use pg::Pg;
 use serde_json::{Value, json};
-use types::PgId;
+use types::{PgId, pg_state};
 
 use crate::cluster::Cluster;
+use crate::faults::FLAGS;
 use crate::rng::Rng;
-use crate::world::HostId;
+use crate::world::{FaultRates, HostId};
 
 /// The kinds of changes in a scenario.
 #[derive(Debug)]
@@ -30,6 +32,7 @@ enum Kind {
     Flags,
     Option,
     Leader,
+    Calm,
 }
 
 const ALL: &[Kind] = &[
@@ -54,14 +57,22 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("osd_max_trimming_pgs", &["0", "1"]),
 ];
 
+/// The maximum time that PGs may be busy when nothing disturbs them.
+const CALM_AFTER: Duration = Duration::from_secs(200);
+
 /// No more OSDs are added to a cluster that has this many.
 const MAX_OSDS: usize = 9;
 
 impl Maintenance {
     pub fn new(rng: &mut Rng) -> Self {
         let mut kinds: Vec<Kind> = ALL.iter().copied().filter(|_| rng.percent(60)).collect();
-        kinds.push(Kind::Leader);
+        kinds.extend([Kind::Leader, Kind::Calm]);
         Self { kinds, undo: Vec::new() }
+    }
+
+    /// For scenarios with copies. One whose source is unavailable keeps its object locked, which rightly holds up backfill.
+    pub fn allow_busy_pgs(&mut self) {
+        self.kinds.retain(|kind| *kind != Kind::Calm);
     }
 
     /// From now on, pools keep their size.
@@ -121,12 +132,44 @@ impl Maintenance {
                 self.undo.push(json!({"prefix": "config rm", "who": "osd", "name": name}));
             }
             Kind::Leader => unseat_leader(c, rng),
+            Kind::Calm => wait_for_calm(c),
         }
     }
 
     /// Reverts what would keep PGs from becoming clean.
     pub fn undo(self, c: &mut Cluster) {
         self.undo.iter().for_each(|order| c.order(order));
+    }
+}
+
+/// Ends all that holds PGs up, but starts no OSD and moves no PG: a new interval would free a PG that is stuck. Each PG must
+/// then finish its work, or say what it lacks.
+fn wait_for_calm(c: &mut Cluster) {
+    const BUSY: u64 = pg_state::PEERING
+        | pg_state::ACTIVATING
+        | pg_state::RECOVERING
+        | pg_state::RECOVERY_WAIT
+        | pg_state::BACKFILLING
+        | pg_state::BACKFILL_WAIT
+        | pg_state::LAGGY
+        | pg_state::WAIT;
+    const FULL: u64 = pg_state::BACKFILL_TOOFULL | pg_state::RECOVERY_TOOFULL;
+    c.heal();
+    c.world.fault_rates = FaultRates::default();
+    FLAGS.iter().for_each(|key| c.order(&json!({"prefix": "osd unset", "key": key})));
+    OPTIONS.iter().for_each(|(name, _)| c.order(&json!({"prefix": "config rm", "who": "osd", "name": name})));
+    let end = c.world.now() + CALM_AFTER;
+    loop {
+        // There may be no OSD left to report them.
+        let stopped: Vec<usize> = (0..c.osds.len()).filter(|n| !c.world.is_up(c.osds[*n])).collect();
+        stopped.iter().for_each(|n| c.order(&json!({"prefix": "osd down", "ids": [n.to_string()]})));
+        c.run(3);
+        let led = c.world.osds().flat_map(|(_, osd)| osd.pgs()).filter(|pg| pg.is_primary());
+        let busy: Vec<_> = led.filter(|pg| pg.state() & BUSY != 0 && pg.state() & FULL == 0).map(Pg::id).collect();
+        if busy.is_empty() {
+            return;
+        }
+        assert!(c.world.now() < end, "PGs {busy:?} are stuck:\n{}", c.report());
     }
 }
 
