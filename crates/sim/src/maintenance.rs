@@ -1,5 +1,5 @@
 //! What long scenarios add to the [`faults`](crate::faults): an operator's changes to pools, CRUSH and options, orders for
-//! single PGs, new OSDs, and changes of the monitors' leader.
+//! single PGs, new OSDs, changes of the monitors' leader, and calm periods in which no PG may stay busy.
 
 use std::time::Duration;
 
@@ -89,19 +89,13 @@ impl Maintenance {
         match *rng.pick(&self.kinds) {
             Kind::Size => {
                 let val = rng.between(2, c.osds.len().min(4) as u64).to_string();
-                c.order(
-                    &json!({"prefix": "osd pool set", "pool": Cluster::pool_name(pool), "var": "size", "val": val}),
-                );
+                let pool = Cluster::pool_name(pool);
+                c.order(&json!({"prefix": "osd pool set", "pool": pool, "var": "size", "val": val}));
             }
             Kind::CrushWeight => {
-                let order = |weight: f64| json!({"prefix": "osd crush reweight", "name": format!("osd.{osd}"), "weight": weight});
-                c.order(&order(*rng.pick(&[0.0, 0.1, 1.0])));
+                c.order(&crush_weight(osd, *rng.pick(&[0.0, 0.1, 1.0])));
                 // With very different weights, CRUSH may not find enough OSDs.
-                self.undo.extend(
-                    (0..c.osds.len()).map(
-                        |osd| json!({"prefix": "osd crush reweight", "name": format!("osd.{osd}"), "weight": 1.0}),
-                    ),
-                );
+                self.undo.extend((0..c.osds.len() as u64).map(|osd| crush_weight(osd, 1.0)));
             }
             Kind::NewOsd => {
                 if c.osds.len() < MAX_OSDS && c.answers(&json!({"prefix": "osd stat"}), Duration::from_secs(2)) {
@@ -140,6 +134,10 @@ impl Maintenance {
     pub fn undo(self, c: &mut Cluster) {
         self.undo.iter().for_each(|order| c.order(order));
     }
+}
+
+fn crush_weight(osd: u64, weight: f64) -> Value {
+    json!({"prefix": "osd crush reweight", "name": format!("osd.{osd}"), "weight": weight})
 }
 
 /// Ends all that holds PGs up, but starts no OSD and moves no PG: a new interval would free a PG that is stuck. Each PG must
