@@ -190,10 +190,10 @@ impl Primary {
         if !self.needs_recovery(pg) {
             return;
         }
-        self.missing_loc.add_source(pg.whoami, &pg.info, &pg.missing);
+        self.missing_loc.add_source(pg.whoami, &pg.info, &pg.missing, pg.log.tail);
         for (osd, missing) in &self.peers.missing {
             if let Some(info) = self.peers.info.get(osd) {
-                self.missing_loc.add_source(*osd, info, missing);
+                self.missing_loc.add_source(*osd, info, missing, pg.log.tail);
             }
         }
         self.locate_reverted(pg);
@@ -441,7 +441,7 @@ impl Primary {
         // Even if its log does not join ours: when asked for an object, it sends the right version or none.
         self.take_replica_log(pg, from, m);
         let (Some(info), Some(missing)) = (self.peers.info.get(&from), self.peers.missing.get(&from)) else { return };
-        let found = self.missing_loc.add_source(from, info, missing) | self.locate_in_known_copies(pg);
+        let found = self.missing_loc.add_source(from, info, missing, pg.log.tail) | self.locate_in_known_copies(pg);
         if self.locate_reverted(pg) || found {
             self.resume(pg, env);
             pg.stat_changed(env);

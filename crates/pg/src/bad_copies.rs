@@ -5,14 +5,15 @@
 //! (Ceph: `PG::repair_object`, `PrimaryLogPG::rep_repair_primary_object`)
 
 use denc::ByteStr;
-use os::{Coll, ObjectRead};
-use types::{EVersion, HObject, MissingItem, OsdId, object_flag};
+use os::{Coll, ObjectRead, ReadError};
+use types::{EVersion, GHObject, HObject, MissingItem, OsdId, crc32c, object_flag};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::object::read_object_info;
 use crate::primary::Primary;
 use crate::replicated::Reuse;
+use crate::scrub::add_to_omap_digest;
 
 /// The bad copies of an object, and the good ones that replace them. If the object was deleted, there are no good ones,
 /// and the bad ones are removed.
@@ -151,28 +152,18 @@ impl PgCopy {
         matches!(found, (Ok(Some(stat)), Ok(Some(oi))) if stat.size != oi.size)
     }
 
-    /// Reads all of our copy: whether it is readable, has this version, and matches the size and data digest in its info.
+    /// Reads all of our copy: whether it is readable, has this version, and matches the size and digests in its info.
     pub(crate) fn is_intact(&mut self, store: &dyn ObjectRead, soid: &HObject, version: EVersion) -> bool {
-        const PIECE: u64 = 1 << 20;
-        const KEYS: usize = 1024;
-        let (coll, oid) = (self.coll(), soid.clone().into());
-        let Ok(Some(oi)) = read_object_info(store, coll, &oid) else { return false };
-        if oi.version != version || self.has_wrong_size(store, soid) || self.contexts.load(store, coll, soid).is_err() {
-            return false;
-        }
-        let mut crc = u32::MAX;
-        for off in (0..oi.size).step_by(PIECE as usize) {
-            let Ok(Some(data)) = store.read(coll, &oid, off, PIECE) else { return false };
-            crc = types::crc32c(crc, &data);
-        }
-        let mut after: Option<ByteStr> = None;
-        loop {
-            match store.omap_range(coll, &oid, after.as_ref().map(ByteStr::as_bytes), KEYS) {
-                Ok((mut pairs, true)) => after = pairs.pop().map(|(key, _)| key),
-                Ok(_) => return !oi.test_flag(object_flag::DATA_DIGEST) || oi.data_digest == crc,
-                Err(_) => return false,
-            }
-        }
+        let Ok(context) = self.contexts.load(store, self.coll(), soid) else { return false };
+        let (exists, oi) = (context.obs.exists, context.obs.oi.clone());
+        let matches = |(data, omap): (u32, u32)| {
+            (!oi.test_flag(object_flag::DATA_DIGEST) || oi.data_digest == data)
+                && (!oi.test_flag(object_flag::OMAP_DIGEST) || oi.omap_digest == omap)
+        };
+        exists
+            && oi.version == version
+            && !self.has_wrong_size(store, soid)
+            && digests(store, self.coll(), &soid.clone().into(), oi.size).is_ok_and(matches)
     }
 
     /// The version of our copy if it has missed the write `need`, so that an operator can revert to it; otherwise 0.
@@ -192,5 +183,25 @@ impl PgCopy {
             return Some(oi.version);
         }
         self.log.newest(soid).filter(|e| e.is_update()).map(|e| e.version)
+    }
+}
+
+/// The digests of an object's data and omap.
+fn digests(store: &dyn ObjectRead, coll: Coll, oid: &GHObject, size: u64) -> Result<(u32, u32), ReadError> {
+    const PIECE: u64 = 1 << 20;
+    const KEYS: usize = 1024;
+    let mut data = u32::MAX;
+    for off in (0..size).step_by(PIECE as usize) {
+        data = crc32c(data, &store.read(coll, oid, off, PIECE)?.unwrap_or_default());
+    }
+    let mut omap = crc32c(u32::MAX, &store.omap_header(coll, oid)?);
+    let mut after: Option<ByteStr> = None;
+    loop {
+        let (mut pairs, more) = store.omap_range(coll, oid, after.as_ref().map(ByteStr::as_bytes), KEYS)?;
+        omap = pairs.iter().fold(omap, |crc, (key, value)| add_to_omap_digest(crc, key, value));
+        after = pairs.pop().map(|(key, _)| key);
+        if !more || after.is_none() {
+            return Ok((data, omap));
+        }
     }
 }

@@ -81,11 +81,12 @@ impl MissingLoc {
     }
 
     /// Adds a copy as a source for the objects that it has. Whether there was any new one.
-    pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing) -> bool {
+    pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing, log_tail: EVersion) -> bool {
         let mut found = false;
         for (soid, object) in &mut self.objects {
             // It must have reached the version, and have the object (Ceph: add_source_info).
-            let holds = info.last_update >= object.item.need && *soid <= info.last_backfill && !missing.contains(soid);
+            let holds =
+                has_reached(info, object.item.need, log_tail) && *soid <= info.last_backfill && !missing.contains(soid);
             if holds && !object.item.is_delete {
                 found |= self.counts.change(object, |object| object.locations.insert(osd));
             }
@@ -180,6 +181,11 @@ impl MissingLoc {
     }
 }
 
+/// Whether a copy has seen the write of this version. 0 is an unknown one, which was before our log begins.
+pub(crate) fn has_reached(info: &PgInfo, version: EVersion, log_tail: EVersion) -> bool {
+    info.last_update >= if version.is_zero() { log_tail } else { version }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -199,7 +205,7 @@ mod tests {
                 3 => loc.recovered(&soid),
                 4 | 5 => loc.add_location(&soid, osd),
                 6 => loc.remove_location(&soid, osd),
-                7 => _ = loc.add_source(osd, &info, &Missing::default()),
+                7 => _ = loc.add_source(osd, &info, &Missing::default(), EVersion::ZERO),
                 8 => _ = loc.add_possible_source(osd, |_, _| true),
                 _ => loc.remove_source(|gone| gone == osd),
             }

@@ -2,23 +2,24 @@
 //!
 //! While an OSD that is down, or no longer a member, may have such an object, it is unfound: clients wait for it, and get
 //! no error. Unlike Ceph, the primary also asks incomplete copies, such as a backfill target that still has its old objects.
-//! That is safe because a copy sends exactly the version that it is asked for, or nothing.
+//! That is safe because they send exactly the version that they are asked for, or nothing.
 
 use types::{EVersion, HObject, OsdId, PgInfo};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::missing::Missing;
+use crate::missing_loc::has_reached;
 use crate::primary::{Peers, Primary};
 use crate::reserve::Stage;
 
 impl Primary {
-    /// Whether an OSD that is down, or has not told what it lacks, may have this version of an object; 0 stands for any.
+    /// Whether an OSD that is down, or has not told what it lacks, may have this version of an object; 0 is an unknown one.
     pub(crate) fn may_be_elsewhere(&self, pg: &PgCopy, version: EVersion) -> bool {
         let (map, members) = (&pg.map, pg.actingset());
         let may_have = |osd: OsdId| match (map.is_up(osd), self.peers.info.get(&osd)) {
             (true, _) if self.peers.missing.contains_key(&osd) => false,
-            (true, Some(info)) => !info.is_empty() && info.last_update >= version,
+            (true, Some(info)) => !info.is_empty() && has_reached(info, version, pg.log.tail),
             (true, None) => !self.peers.purged.contains(&osd),
             (false, _) => {
                 let info = map.info(osd);
@@ -56,7 +57,7 @@ impl Primary {
             .peers
             .known_copies(pg)
             .filter(|(osd, ..)| !members.contains(osd) && !self.missing_loc.is_ruled_out(soid, *osd));
-        outsiders.filter(|(_, info, missing)| may_hold(info, missing, soid, version)).map(|(osd, ..)| osd).collect()
+        outsiders.filter(|(_, info, missing)| may_hold(pg, info, missing, soid, version)).map(|(osd, ..)| osd).collect()
     }
 
     /// Makes all known copies sources for the unfound objects that they may have and were not asked for yet. Whether there
@@ -64,7 +65,7 @@ impl Primary {
     pub(crate) fn locate_in_known_copies(&mut self, pg: &PgCopy) -> bool {
         let mut found = false;
         for (osd, info, missing) in self.peers.known_copies(pg) {
-            found |= self.missing_loc.add_possible_source(osd, |soid, need| may_hold(info, missing, soid, need));
+            found |= self.missing_loc.add_possible_source(osd, |soid, need| may_hold(pg, info, missing, soid, need));
         }
         found
     }
@@ -78,6 +79,6 @@ impl Peers {
     }
 }
 
-fn may_hold(info: &PgInfo, missing: &Missing, soid: &HObject, version: EVersion) -> bool {
-    !info.is_empty() && info.last_update >= version && !missing.contains(soid)
+fn may_hold(pg: &PgCopy, info: &PgInfo, missing: &Missing, soid: &HObject, version: EVersion) -> bool {
+    !info.is_empty() && has_reached(info, version, pg.log.tail) && !missing.contains(soid)
 }

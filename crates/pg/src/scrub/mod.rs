@@ -61,7 +61,7 @@ pub use pace::Pace;
 pub use repairs::ChosenCopy;
 pub(crate) use replica::ReplicaScrub;
 pub use results::{Results, list};
-pub(crate) use scan::ReadResult;
+pub(crate) use scan::{ReadResult, add_to_omap_digest};
 pub use slots::ScrubSlots;
 
 use compare::Finding;

@@ -208,16 +208,21 @@ impl Scan {
         let (pairs, more) = env.store.omap_range(self.coll, &oid, after, env.cfg.scrub.deep_keys)?;
         let Some(o) = self.map.objects.get_mut(&walk.soid) else { return Ok(false) };
         for (key, value) in &pairs {
-            let mut e = Encoder::new(0);
-            e.put(key);
-            e.put(value);
-            walk.crc = crc32c(walk.crc, &e.finish());
+            walk.crc = add_to_omap_digest(walk.crc, key, value);
             o.object_omap_keys += 1;
             o.object_omap_bytes += value.len() as u64;
         }
         walk.after = pairs.into_iter().next_back().map(|(k, _)| k);
         Ok(more && walk.after.is_some())
     }
+}
+
+/// An omap's digest covers its header, and then each pair in order.
+pub(crate) fn add_to_omap_digest(crc: u32, key: &ByteStr, value: &Bytes) -> u32 {
+    let mut e = Encoder::new(0);
+    e.put(key);
+    e.put(value);
+    crc32c(crc, &e.finish())
 }
 
 fn log_read_error(env: &mut Env, coll: Coll, soid: &HObject, e: &ReadError) {
