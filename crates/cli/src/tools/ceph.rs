@@ -244,8 +244,7 @@ fn targets(session: &mut Session, words: &[String]) -> Result<(Vec<Target>, Vec<
     }
     let name = word(1);
     if let Ok(pg) = name.parse::<PgId>() {
-        let whole = ["pg".to_owned(), pg.to_string()].into_iter().chain(rest).collect();
-        return Ok((vec![Target::Pg(pg)], whole));
+        return Ok((vec![Target::Pg(pg)], rest));
     }
     let (kind, id) = name.split_once('.').unwrap_or((name, ""));
     let found = match (kind, id) {
@@ -293,7 +292,9 @@ fn send(session: &mut Session, target: &Target, to_mgr: bool, json: &Value, data
                 let rs = format!("PG {pg} has no primary, or does not exist");
                 return Ok(CommandReply { r: -errno::ENOENT, rs, data: Bytes::new() });
             }
-            Request::Tell { target: TellTarget::Osd(osd), cmd, data }
+            let mut json = json.clone();
+            json["pgid"] = pg.to_string().into();
+            Request::Tell { target: TellTarget::Osd(osd), cmd: json.to_string(), data }
         }
     };
     session.command(request)
