@@ -287,6 +287,14 @@ impl Replica {
     /// The primary shares the history (Ceph: `proc_primary_info`).
     fn history_shared(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: &MOSDPGInfo2) {
         pg.update_history(env, &m.info.history);
+        // Otherwise errors that have been repaired would be back if we took over before the next write.
+        let (ours, theirs) = (&mut pg.info.stats.stats.sum, &m.info.stats.stats.sum);
+        if ours.num_scrub_errors > theirs.num_scrub_errors {
+            ours.num_scrub_errors = theirs.num_scrub_errors;
+            ours.num_shallow_scrub_errors = theirs.num_shallow_scrub_errors;
+            ours.num_deep_scrub_errors = theirs.num_deep_scrub_errors;
+            pg.dirty.info = true;
+        }
         if pg.info.purged_snaps != m.info.purged_snaps {
             pg.info.purged_snaps = m.info.purged_snaps.clone();
             pg.dirty.info = true;
