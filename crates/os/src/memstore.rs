@@ -6,7 +6,7 @@
 //! - A transaction is applied completely or, if any change is refused, not at all.
 //! - The objects of all PGs of a pool are in one map; a PG's collection is a range of it ([`Coll::bounds`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -47,6 +47,8 @@ struct Object {
     /// See [`MemStore::make_data_unreadable`] and [`MemStore::make_omap_unreadable`].
     data_unreadable: bool,
     omap_unreadable: bool,
+    /// See [`MemStore::make_block_unreadable`].
+    bad_pages: BTreeSet<u64>,
 }
 
 /// Changes a page, which is copied if others share it. An empty one is new.
@@ -68,6 +70,7 @@ impl Object {
             let (index, len) = (off / PAGE, part.len());
             if len as u64 == PAGE {
                 self.pages.insert(index, part);
+                self.bad_pages.remove(&index);
             } else {
                 change(self.pages.entry(index).or_default(), |page| page[at..at + len].copy_from_slice(&part));
             }
@@ -78,6 +81,7 @@ impl Object {
     /// Turns whole pages into holes, and zeros parts of pages.
     fn punch(&mut self, off: u64, end: u64) {
         self.pages.retain(|&i, _| !(off <= i * PAGE && (i + 1) * PAGE <= end));
+        self.bad_pages.retain(|i| self.pages.contains_key(i));
         for (i, page) in self.pages.range_mut(off / PAGE..=end / PAGE) {
             let start = off.clamp(i * PAGE, (i + 1) * PAGE) - i * PAGE;
             let stop = end.clamp(i * PAGE, (i + 1) * PAGE) - i * PAGE;
@@ -120,6 +124,15 @@ impl Object {
             }
         }
         out.freeze()
+    }
+
+    /// The parts of a range that lie in bad pages, as start and end.
+    fn bad_ranges(&self, off: u64, len: u64) -> impl Iterator<Item = (u64, u64)> {
+        let end = off.saturating_add(len).min(self.size);
+        self.bad_pages
+            .iter()
+            .map(move |i| (off.max(i * PAGE), end.min((i + 1) * PAGE)))
+            .filter(|(start, end)| start < end)
     }
 
     fn extents(&self, off: u64, len: u64) -> Vec<(u64, u64)> {
@@ -197,6 +210,16 @@ impl MemStore {
     pub fn make_data_unreadable(&mut self, coll: Coll, oid: &GHObject) -> Result<(), ApplyError> {
         let object = self.find(coll, oid)?.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()))?;
         object.data_unreadable = true;
+        Ok(())
+    }
+
+    /// The same for the block at `off`, unless it is a hole, until all of it is overwritten. Later clones inherit the damage.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub fn make_block_unreadable(&mut self, coll: Coll, oid: &GHObject, off: u64) -> Result<(), ApplyError> {
+        let object = self.find(coll, oid)?.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()))?;
+        object.bad_pages.extend(Some(off / PAGE).filter(|page| object.pages.contains_key(page)));
         Ok(())
     }
 
@@ -336,6 +359,9 @@ impl MemStore {
                 for (start, n) in source.extents(*off, *len) {
                     dest.write(dest_off + (start - off), source.read(start, n));
                 }
+                for (start, end) in source.bad_ranges(*off, *len) {
+                    dest.bad_pages.extend([start, end - 1].map(|at| (dest_off + (at - off)) / PAGE));
+                }
             }
             TxOp::OmapClear { coll, oid } => {
                 if let Some(o) = self.find(*coll, oid)? {
@@ -421,7 +447,7 @@ impl ObjectRead for MemStore {
 
     fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
         let object = self.object(coll, oid);
-        if object.is_some_and(|o| o.data_unreadable) {
+        if object.is_some_and(|o| o.data_unreadable || o.bad_ranges(off, len).next().is_some()) {
             return Err(ReadError::Io { coll, oid: Box::new(oid.clone()), off, why: "bad checksum".into() });
         }
         Ok(object.map(|o| o.read(off, len)))
