@@ -62,6 +62,10 @@ static COMMANDS: &[Command] = &[
          others",
     ),
     write(
+        "salvage name=yes_i_really_mean_it,type=CephBool,req=false name=pgid,type=CephPgid,req=false",
+        "rebuild objects without an intact copy from their readable blocks; if confirmed, with zeros for the others",
+    ),
+    write(
         "accept_copy name=osd,type=CephInt,req=false name=yes_i_really_mean_it,type=CephBool,req=false \
          name=pgid,type=CephPgid,req=false",
         "for a PG that is incomplete, list the copies that are left, or go on with that of an OSD",
@@ -297,6 +301,10 @@ impl Osd {
                 let object = args.str("object").unwrap_or_default().to_owned();
                 let osd = args.i64("osd").and_then(|o| i32::try_from(o).ok()).unwrap_or(-1);
                 Reply::Status(self.ask_named_pg(cx, args, |pg, env| pg.keep_copy(env, &object, osd))?)
+            }
+            "salvage" => {
+                let sure = args.flag("yes_i_really_mean_it");
+                Reply::Status(self.ask_named_pg(cx, args, |pg, env| pg.salvage(env, sure))?)
             }
             "accept_copy" => match args.i64("osd").map(|o| i32::try_from(o).unwrap_or(-1)) {
                 None => Reply::Text(self.ask_named_pg(cx, args, |pg, env| pg.list_copies(env))?),

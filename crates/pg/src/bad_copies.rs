@@ -6,11 +6,11 @@
 
 use denc::ByteStr;
 use os::{Coll, ObjectRead, ReadError};
-use types::{EVersion, GHObject, HObject, MissingItem, OsdId, crc32c, object_flag};
+use types::{EVersion, GHObject, HObject, MissingItem, OsdId, SnapSet, crc32c, object_flag};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
-use crate::object::read_object_info;
+use crate::object::{SS_ATTR, read_object_info};
 use crate::primary::Primary;
 use crate::replicated::Reuse;
 use crate::scrub::add_to_omap_digest;
@@ -29,6 +29,18 @@ pub(crate) struct BadCopies {
 impl Primary {
     /// Starts to replace bad copies. False if recovery cannot start, because no good copy can be read.
     pub(crate) fn replace_copies(&mut self, pg: &mut PgCopy, env: &mut Env, copies: &BadCopies) -> bool {
+        let BadCopies { soid, bad, version, is_delete, .. } = copies;
+        self.mark_bad_copies(pg, copies);
+        if !is_delete && bad.contains(&pg.whoami) {
+            self.start_pull(pg, env, soid, *version, Reuse::Repaired);
+        } else {
+            self.recover_now(pg, env, soid);
+        }
+        self.recovery.is_recovering(soid)
+    }
+
+    /// From now on, the bad copies count as missing.
+    pub(crate) fn mark_bad_copies(&mut self, pg: &mut PgCopy, copies: &BadCopies) {
         let BadCopies { soid, bad, good, version, is_delete } = copies;
         for osd in bad {
             if *osd == pg.whoami {
@@ -43,12 +55,6 @@ impl Primary {
         for osd in good {
             self.missing_loc.add_location(soid, *osd);
         }
-        if !is_delete && bad.contains(&pg.whoami) {
-            self.start_pull(pg, env, soid, *version, Reuse::Repaired);
-        } else {
-            self.recover_now(pg, env, soid);
-        }
-        self.recovery.is_recovering(soid)
     }
 
     /// Gives up replacing bad copies: they no longer count as missing.
@@ -81,11 +87,11 @@ impl Primary {
         pg.actingset().into_iter().filter(has_it).collect()
     }
 
-    /// Whether our copy does not have the size that its info says, while another member may have a good one. Nobody must
-    /// get ours then: the members with a good one may leave the PG afterwards.
-    pub(crate) fn has_replaceable_wrong_size(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+    /// Whether our copy is [flawed](PgCopy::is_flawed), while another member may have a good one. Nobody must get ours
+    /// then: the members with a good one may leave the PG afterwards.
+    pub(crate) fn has_replaceable_flaw(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
         let repairs = &self.scrub.repairs;
-        pg.has_wrong_size(env.store, soid)
+        pg.is_flawed(env.store, soid)
             && !repairs.is_repairing(soid)
             && !repairs.is_unrecoverable(soid)
             && !self.others_with(pg, soid).is_empty()
@@ -102,7 +108,7 @@ impl Primary {
         if sources.is_empty() {
             return false;
         }
-        self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid);
+        self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid, version);
         self.mark_own_copy_missing(pg, env, soid, version);
         for osd in sources {
             self.missing_loc.add_location(soid, osd);
@@ -128,7 +134,7 @@ impl Primary {
     /// there is none.
     pub(crate) fn replace_source(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, version: EVersion) -> bool {
         let need = self.missing_loc.needs(soid).map_or(version, |item| item.need);
-        self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid);
+        self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid, need);
         pg.missing.add(soid, need, EVersion::ZERO, false);
         pg.dirty.info = true;
         self.missing_loc.remove_location(soid, pg.whoami);
@@ -144,6 +150,14 @@ impl Primary {
 }
 
 impl PgCopy {
+    /// Whether our copy has damage that does not keep it from being sent: a wrong size, or a snapset that cannot be decoded.
+    pub(crate) fn is_flawed(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {
+        let (coll, oid) = (self.coll(), soid.clone().into());
+        let has_snapset = || matches!(store.attr(coll, &oid, SS_ATTR.as_bytes()), Ok(Some(raw)) if denc::from_bytes::<SnapSet>(raw.clone()).is_ok());
+        self.has_wrong_size(store, soid)
+            || soid.is_head() && !has_snapset() && matches!(read_object_info(store, coll, &oid), Ok(Some(_)))
+    }
+
     /// Whether the stored object is shorter or longer than its info says. A write to an object that the disk has lost
     /// leaves such a copy, with the right version.
     pub(crate) fn has_wrong_size(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {

@@ -349,6 +349,7 @@ impl Pg {
         let mut ops: Vec<ClientOp> = repetitions.into_values().flatten().collect();
         if let Role::Primary(p) = &mut self.role {
             pg.lift_all_backoffs(env);
+            p.interrupt_salvage(pg, env);
             ops.extend(p.repops.take_ops());
             let slots = p.recovery.interrupt();
             env.out.extend((slots > 0).then_some(PgOutput::RecoveryDone { slots }));
@@ -471,7 +472,8 @@ impl Primary {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
-        if op.access.write && self.backfill.is_awaited(&head) || self.scrub.repairs.awaits_lock(&head) {
+        let is_reserved = || self.backfill.is_awaited(&head) || self.is_salvaging(&head);
+        if op.access.write && is_reserved() || self.scrub.repairs.awaits_lock(&head) {
             return pg.waiting.hold_for_lock(env.now, op, head);
         }
         let Some(lock) = pg.lock_for(env, &op, &head) else { return pg.waiting.hold_for_lock(env.now, op, head) };

@@ -72,6 +72,7 @@ mod replicated;
 mod resend;
 mod reserve;
 mod route;
+mod salvage;
 pub mod scrub;
 mod session;
 mod snap_map;

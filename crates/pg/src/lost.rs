@@ -42,6 +42,7 @@ impl Pg {
 
 impl Primary {
     fn mark_unfound_lost(&mut self, pg: &mut PgCopy, env: &mut Env, how: Lost) -> Result<String, (i32, String)> {
+        self.check_no_salvage()?;
         let unfound: Vec<HObject> = self.missing_loc.unfound().cloned().collect();
         let count = unfound.len();
         if count == 0 || !self.is_active() {

@@ -29,7 +29,7 @@ type Versioned<'a> = (&'a HObject, EVersion);
 
 /// The ranges in which the data of `new` may differ from that of `old`, reading zeros beyond its end. `None` if the log does
 /// not show how one came from the other.
-fn changed_ranges(log: &PgLog, old: Versioned, new: Versioned) -> Option<IntervalSet> {
+pub(crate) fn changed_ranges(log: &PgLog, old: Versioned, new: Versioned) -> Option<IntervalSet> {
     let (mut soid, mut version) = (new.0.clone(), new.1);
     let mut changed = IntervalSet::new();
     while version > old.1 {

@@ -16,8 +16,13 @@ use crate::reserve::Stage;
 impl Primary {
     /// Whether an OSD that is down, or has not told what it lacks, may have this version of an object; 0 is an unknown one.
     pub(crate) fn may_be_elsewhere(&self, pg: &PgCopy, version: EVersion) -> bool {
-        let (map, members) = (&pg.map, pg.actingset());
-        let may_have = |osd: OsdId| match (map.is_up(osd), self.peers.info.get(&osd)) {
+        self.unasked_holders(pg, version).next().is_some()
+    }
+
+    /// These OSDs.
+    pub(crate) fn unasked_holders(&self, pg: &PgCopy, version: EVersion) -> impl Iterator<Item = OsdId> {
+        let (map, members, is_clean) = (&pg.map, pg.actingset(), self.is_clean(pg));
+        let may_have = move |osd: OsdId| match (map.is_up(osd), self.peers.info.get(&osd)) {
             (true, _) if self.peers.missing.contains_key(&osd) => false,
             (true, Some(info)) => !info.is_empty() && has_reached(info, version, pg.log.tail),
             (true, None) => !self.peers.purged.contains(&osd),
@@ -26,7 +31,11 @@ impl Primary {
                 map.exists(osd) && info.lost_at <= info.up_from && version.epoch <= info.down_at
             }
         };
-        !self.is_clean(pg) && self.peers.might_have_unfound.iter().any(|osd| !members.contains(osd) && may_have(*osd))
+        self.peers
+            .might_have_unfound
+            .iter()
+            .copied()
+            .filter(move |osd| !is_clean && !members.contains(osd) && may_have(*osd))
     }
 
     /// Our copy cannot be read, and no other member has one. Makes the object unfound if it may be elsewhere.

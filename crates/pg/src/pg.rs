@@ -166,6 +166,9 @@ impl Pg {
             r.recovered.retain(|_, submitted| *submitted > token);
             while r.written.pop_front_if(|(submitted, _)| *submitted <= token).is_some() {}
         }
+        if let Role::Primary(p) = &mut self.role {
+            p.wake_salvage(env.now);
+        }
         for what in self.pg.committed(token) {
             self.on_committed(env, what);
         }
@@ -241,12 +244,12 @@ impl Pg {
         self.step(env);
     }
 
-    /// Continues work that needs no input (queues of writes, trimming, scrubs). Whether there is more.
+    /// Continues work that needs no input (queues of writes, trimming, scrubs, salvage). Whether there is more.
     pub fn step(&mut self, env: &mut Env) -> bool {
         self.run_ready(env);
         self.step_lock_queues(env);
         let more = match &mut self.role {
-            Role::Primary(p) => p.trim_some(&mut self.pg, env),
+            Role::Primary(p) => p.trim_some(&mut self.pg, env) | p.step_salvage(&mut self.pg, env),
             Role::Replica(_) | Role::Deleting(_) => false,
             Role::Failed => return false,
         };
@@ -259,7 +262,12 @@ impl Pg {
     /// Whether [`Pg::step`] would do something now.
     pub fn runnable(&self, now: node::Now) -> bool {
         match &self.role {
-            Role::Primary(p) => p.trim.is_runnable(now) || p.scrub.is_runnable(now) || self.has_lock_queues_to_step(),
+            Role::Primary(p) => {
+                p.trim.is_runnable(now)
+                    || p.scrub.is_runnable(now)
+                    || p.is_salvage_due(now)
+                    || self.has_lock_queues_to_step()
+            }
             Role::Replica(r) => r.scrub.is_runnable(),
             Role::Deleting(_) | Role::Failed => false,
         }

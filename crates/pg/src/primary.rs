@@ -19,6 +19,7 @@ use crate::recovery::Recovery;
 use crate::replicated::RepOps;
 use crate::resend::Resend;
 use crate::reserve::Stage;
+use crate::salvage::Salvage;
 use crate::scrub::Scrub;
 use crate::snap_trim::SnapTrim;
 
@@ -103,6 +104,7 @@ pub(crate) struct Primary {
     pub trim_to: EVersion,
     pub trim: SnapTrim,
     pub scrub: Scrub,
+    pub salvage: Option<Box<Salvage>>,
     pub resend: Resend,
 }
 
@@ -124,6 +126,7 @@ impl Primary {
             trim_to: EVersion::ZERO,
             trim: SnapTrim::default(),
             scrub: Scrub::default(),
+            salvage: None,
             resend: Resend::default(),
         }
     }
@@ -177,7 +180,7 @@ impl Primary {
     pub fn next_wakeup(&self) -> Option<Duration> {
         [self.trim.next_wakeup(), self.scrub.next_wakeup(), self.resend.at, self.recovery_wakeup()]
             .into_iter()
-            .chain([self.recovery.awaited.next_wakeup()])
+            .chain([self.recovery.awaited.next_wakeup(), self.salvage.as_ref().map(|s| s.wake_at)])
             .flatten()
             .min()
     }

@@ -83,7 +83,7 @@ impl Pg {
         } else if let Some((piece, state)) = pg.piece_read(env, token, result) {
             match &mut self.role {
                 Role::Primary(p) => p.piece_pushed(pg, env, &piece.transfer.info.soid, piece.to, state),
-                Role::Replica(r) => r.piece_pulled(pg, env, &piece.transfer.info.soid, piece.to, &state),
+                Role::Replica(r) => r.piece_pulled(pg, env, piece.to, state),
                 Role::Deleting(_) | Role::Failed => (),
             }
         }

@@ -38,6 +38,8 @@ enum Work {
     Push(SortedMap<OsdId, Transfer>),
     /// These have not deleted it yet.
     Delete(SortedSet<OsdId>),
+    /// It is being rebuilt from damaged copies ([`crate::salvage`]). Any other work may replace this.
+    Salvage,
 }
 
 impl Work {
@@ -45,7 +47,7 @@ impl Work {
         match self {
             Self::Pull(..) | Self::Landing => Some(Direction::Pull),
             Self::Push(_) => Some(Direction::Push),
-            Self::Delete(_) => None,
+            Self::Delete(_) | Self::Salvage => None,
         }
     }
 }
@@ -95,6 +97,14 @@ impl Recovery {
     /// Stops what is being done for an object.
     pub fn stop(&mut self, soid: &HObject) {
         self.objects.remove(soid);
+    }
+
+    pub fn salvage(&mut self, soid: &HObject) {
+        self.objects.insert(soid.clone(), Work::Salvage);
+    }
+
+    pub fn is_salvaging(&self, soid: &HObject) -> bool {
+        matches!(self.objects.get(soid), Some(Work::Salvage))
     }
 
     // --- pulls
@@ -321,7 +331,7 @@ impl Primary {
         self.start_if_possible(pg, env, soid);
     }
 
-    fn start_if_possible(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
+    pub(crate) fn start_if_possible(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         if !self.recovery.is_recovering(soid) && !self.missing_loc.is_unfound(soid) {
             self.recover_object(pg, env, soid);
         }
@@ -511,6 +521,7 @@ impl Primary {
             env.out.push(PgOutput::RecoveryDone { slots: 1 });
         }
         self.repair_stalled(pg, env, soid);
+        self.wake_salvage(env.now);
         if soid.is_snap() && pg.is_awaited(&soid.head()) {
             self.start_if_possible(pg, env, &soid.head());
         }

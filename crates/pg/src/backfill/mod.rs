@@ -144,7 +144,7 @@ impl Primary {
     /// spread to the targets, and the members that have an intact copy may leave the PG afterwards.
     fn replaces_damaged_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
         let is_sound =
-            pg.contexts.load(env.store, pg.coll(), soid).is_ok() && !self.has_replaceable_wrong_size(pg, env, soid);
+            pg.contexts.load(env.store, pg.coll(), soid).is_ok() && !self.has_replaceable_flaw(pg, env, soid);
         !is_sound && self.repair_own_copy(pg, env, soid)
     }
 

@@ -47,7 +47,7 @@ pub use access::Access;
 pub(crate) use access::calls;
 pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub use precheck::execute;
-pub use scrub_writes::{clear_overlaps, record_chosen, record_digests, record_snapset, unshare_head};
+pub use scrub_writes::{clear_overlaps, record_chosen, record_digests, record_replaced, record_snapset, unshare_head};
 pub use trim::{TrimError, trim_clone};
 pub use watch::{record_silence, remove_watches};
 

@@ -38,7 +38,7 @@ pub fn record_digests(
 /// If its info cannot be read.
 pub fn record_chosen(env: &mut OpEnv, soid: &HObject, chosen: &ChosenCopy) -> Result<Option<Box<WriteSet>>, ReadError> {
     let mut grown = 0;
-    let written = record(env, soid, |oi| {
+    let written = record_all_changed(env, soid, |oi| {
         if oi.prior_version != chosen.version {
             return;
         }
@@ -54,12 +54,29 @@ pub fn record_chosen(env: &mut OpEnv, soid: &HObject, chosen: &ChosenCopy) -> Re
         }
     });
     let mut ws = written?;
-    // A copy that took no part in the repair has other data than the chosen one, wherever that may be.
-    ws.iter_mut().flat_map(|ws| &mut ws.log).for_each(|entry| entry.clean_regions.mark_fully_dirty());
     // The size of a clone in the PG's statistics depends on the snapset, not on its info.
     if let Some(ws) = ws.as_mut().filter(|_| soid.is_head()) {
         ws.stats.num_bytes = grown;
     }
+    Ok(ws)
+}
+
+/// Logs that all data of an object has been replaced. `None` if it no longer exists. The caller holds the lock of its head.
+///
+/// # Errors
+/// If its info cannot be read.
+pub fn record_replaced(env: &mut OpEnv, soid: &HObject) -> Result<Option<Box<WriteSet>>, ReadError> {
+    record_all_changed(env, soid, |_| ())
+}
+
+/// A copy that took no part in a repair may differ anywhere, so recovery must keep nothing of it.
+fn record_all_changed(
+    env: &mut OpEnv,
+    soid: &HObject,
+    change: impl FnOnce(&mut ObjectInfo),
+) -> Result<Option<Box<WriteSet>>, ReadError> {
+    let mut ws = record(env, soid, change)?;
+    ws.iter_mut().flat_map(|ws| &mut ws.log).for_each(|entry| entry.clean_regions.mark_fully_dirty());
     Ok(ws)
 }
 

@@ -24,7 +24,7 @@ mod pull;
 mod push;
 mod write;
 
-pub(crate) use piece::{AWAITED_PIECE_MIN, TempObject, Transfer, bytes_to_come};
+pub(crate) use piece::{AWAITED_PIECE_MIN, TempObject, Transfer, bytes_to_come, has_sound_attrs, is_sane};
 pub(crate) use piece_reads::PieceReads;
 pub(crate) use pull::Reuse;
 pub(crate) use push::Pushes;

@@ -67,6 +67,8 @@ pub(crate) struct Piece {
     pub transfer: Transfer,
     /// It replaces a bad copy.
     pub is_repair: bool,
+    /// It is for a salvage, which expects read errors and reports them itself.
+    pub is_salvage: bool,
     /// The limit for its data, and for its omap entries.
     pub max_bytes: u64,
 }
@@ -95,8 +97,27 @@ pub(crate) enum PieceState {
     Reading,
     /// Sent with this number; the receiver will then be this far.
     Sent(u64, ObjectRecoveryProgress),
-    /// We cannot read it.
-    Failed,
+    /// It was read for ourselves, so it is not sent.
+    Own(Box<PushOp>),
+    /// We cannot read it. A pull gets this answer.
+    Failed(Box<PushOp>),
+}
+
+impl PieceState {
+    /// The answer has no version, and repeats what was asked for. Older versions leave that out.
+    pub fn failed(asked: &ObjectRecoveryInfo, progress: &ObjectRecoveryProgress) -> Self {
+        let (soid, version, copy_subset) = (asked.soid.clone(), asked.version, asked.copy_subset.clone());
+        let recovery_info = ObjectRecoveryInfo { soid: soid.clone(), version, copy_subset, ..Default::default() };
+        Self::Failed(Box::new(PushOp { soid, recovery_info, before_progress: progress.clone(), ..PushOp::default() }))
+    }
+
+    /// The answer to a pull, if it is ready and has not been sent.
+    pub fn into_unsent(self) -> Option<PushOp> {
+        match self {
+            Self::Own(push) | Self::Failed(push) => Some(*push),
+            Self::Reading | Self::Sent(..) => None,
+        }
+    }
 }
 
 impl Primary {
@@ -184,6 +205,7 @@ impl PgCopy {
     /// Sends a piece with its metadata.
     fn send_piece(&mut self, env: &mut Env, piece: &Piece, parts: Vec<Part>) -> PieceState {
         match self.build_push(env, piece, parts) {
+            Ok(push) if piece.to == self.whoami => PieceState::Own(Box::new(push)),
             Ok(push) => {
                 let progress = push.after_progress.clone();
                 let number = self.send_push(env, piece.to, push, piece.is_repair);
@@ -265,7 +287,7 @@ impl PgCopy {
     }
 
     /// Sends a push, and gives its number, which the answer repeats.
-    fn send_push(&self, env: &mut Env, to: OsdId, push: PushOp, is_repair: bool) -> u64 {
+    pub(super) fn send_push(&self, env: &mut Env, to: OsdId, push: PushOp, is_repair: bool) -> u64 {
         let m = MOSDPGPush {
             from: PgShard::from(self.whoami),
             pgid: self.id,
@@ -282,15 +304,17 @@ impl PgCopy {
         number
     }
 
-    /// Says that we cannot send an object, or cannot take what was sent: a push without a version.
+    /// Says that we cannot take what was sent: a push without a version.
     pub(crate) fn refuse_object(&self, env: &mut Env, to: OsdId, soid: HObject) {
         self.send_push(env, to, PushOp { soid, ..PushOp::default() }, false);
     }
 
     fn piece_failed(&self, env: &mut Env, piece: &Piece, why: &ReadError) -> PieceState {
         let soid = &piece.transfer.info.soid;
-        env.cluster_log(Level::Error, format!("{} cannot read {soid} to recover it: {why}", self.id.pgid));
-        PieceState::Failed
+        if !piece.is_salvage {
+            env.cluster_log(Level::Error, format!("{} cannot read {soid} to recover it: {why}", self.id.pgid));
+        }
+        PieceState::failed(&piece.transfer.info, &piece.transfer.progress)
     }
 
     /// Writes a piece. Whether the object is complete with it.
@@ -409,14 +433,14 @@ pub(crate) fn bytes_to_come(push: &PushOp) -> u64 {
 }
 
 /// Whether the object's info and snapset can be decoded.
-pub(super) fn has_sound_attrs(push: &PushOp) -> bool {
+pub(crate) fn has_sound_attrs(push: &PushOp) -> bool {
     let raw = |name: &str| push.attrset.get(name.as_bytes()).cloned();
     let info = raw(OI_ATTR).is_some_and(|raw| denc::from_bytes::<ObjectInfo>(raw).is_ok());
     info && (push.soid.is_snap() || raw(SS_ATTR).is_some_and(|raw| denc::from_bytes::<SnapSet>(raw).is_ok()))
 }
 
 /// Whether the data matches what the piece says of it.
-pub(super) fn is_sane(push: &PushOp) -> bool {
+pub(crate) fn is_sane(push: &PushOp) -> bool {
     let included: u128 = push.data_included.iter().map(|(_, len)| u128::from(len)).sum();
     let end = push.data_included.iter().map(|(off, len)| off.saturating_add(len)).max().unwrap_or(0);
     included == push.data.len() as u128

@@ -62,7 +62,7 @@ impl Primary {
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let transfer = Transfer { info, progress, awaited: 0 };
         self.recovery.pull(soid, from, transfer.clone());
-        env.send_osd(from, self.pull_message(pg, env, soid, &transfer));
+        env.send_osd(from, self.next_pull(pg, env, soid, &transfer));
         pg.stat_changed(env);
         true
     }
@@ -72,7 +72,10 @@ impl Primary {
         if !pg.is_stale(from, m.map_epoch) && self.is_active() {
             self.recovery.awaited.note_progress(Direction::Pull, env.now.mono);
             for push in m.pushes {
-                self.pull_answered(pg, env, from, push);
+                match self.recovery.is_salvaging(&push.soid) {
+                    true => self.salvage_answered(env, from, push),
+                    false => self.pull_answered(pg, env, from, push),
+                }
             }
         }
     }
@@ -133,7 +136,7 @@ impl Primary {
             env.tracker.count_recovered(bytes);
         } else {
             // Only after the commit, or the pieces from a faster disk would pile up in memory.
-            let msg = self.pull_message(pg, env, &soid, &next).into();
+            let msg = self.next_pull(pg, env, &soid, &next).into();
             let after = Some(pg.submit(env));
             env.out.push(PgOutput::ToOsd { osd: from, msg, after });
         }
@@ -145,7 +148,10 @@ impl Primary {
         let has_wrong_size = push.recovery_info.size != push.recovery_info.oi.size;
         match self.scrub.repairs.in_progress(&push.soid) {
             Some(repair) => !has_sound_attrs(push) || has_wrong_size && repair.chosen.is_none(),
-            None => has_wrong_size && self.missing_loc.locations(&push.soid).any(|o| o != from && o != pg.whoami),
+            None => {
+                (has_wrong_size || !has_sound_attrs(push))
+                    && self.missing_loc.locations(&push.soid).any(|o| o != from && o != pg.whoami)
+            }
         }
     }
 
@@ -170,16 +176,37 @@ impl Primary {
         self.recover_awaited(pg, env);
     }
 
-    pub(super) fn pull_message(&self, pg: &PgCopy, env: &Env, soid: &HObject, t: &Transfer) -> MOSDPGPull {
+    pub(super) fn next_pull(&self, pg: &PgCopy, env: &Env, soid: &HObject, t: &Transfer) -> MOSDPGPull {
         let pull = PullOp { soid: soid.clone(), recovery_info: t.info.clone(), recovery_progress: t.progress.clone() };
+        pg.pull_message(pull, self.piece_max_bytes(pg, env, soid))
+    }
+}
+
+impl PgCopy {
+    pub(crate) fn pull_message(&self, pull: PullOp, max_bytes: u64) -> MOSDPGPull {
         MOSDPGPull {
-            from: PgShard::from(pg.whoami),
-            pgid: pg.id,
-            map_epoch: pg.map.epoch,
-            min_epoch: pg.last_peering_reset,
+            from: PgShard::from(self.whoami),
+            pgid: self.id,
+            map_epoch: self.map.epoch,
+            min_epoch: self.last_peering_reset,
             pulls: vec![pull],
-            cost: self.piece_max_bytes(pg, env, soid),
+            cost: max_bytes,
         }
+    }
+
+    /// Begins to read the piece that a pull asks for.
+    pub(crate) fn answer_pull(&mut self, env: &mut Env, to: OsdId, pull: PullOp, max_bytes: u64) -> PieceState {
+        let (soid, wanted) = (&pull.soid, pull.recovery_info.version);
+        // The primary does not know the version any more: it wants that of the last write.
+        let is_newest = wanted.is_zero() && !self.missing.contains(soid) && *soid <= self.info.last_backfill;
+        let Some(info) = self.push_info(env, soid).filter(|i| i.version == wanted || is_newest) else {
+            return PieceState::failed(&pull.recovery_info, &pull.recovery_progress);
+        };
+        let transfer = Transfer { info: to_send(env, info, &pull), progress: pull.recovery_progress, awaited: 0 };
+        let max_bytes = max_bytes.min(env.cfg.recovery_max_chunk);
+        // Only a salvage sets this flag.
+        let is_salvage = pull.recovery_info.object_exist;
+        self.start_piece(env, Piece { to, transfer, is_repair: false, is_salvage, max_bytes })
     }
 }
 
@@ -189,31 +216,17 @@ impl Replica {
         if pg.is_stale(from, m.map_epoch) || self.phase == Phase::Reset || from != pg.ua.acting_primary {
             return;
         }
-        // The cost of a pull is how much the primary wants at most.
-        let max_bytes = m.cost.min(env.cfg.recovery_max_chunk);
         for pull in m.pulls {
-            let soid = pull.soid.clone();
-            let wanted = pull.recovery_info.version;
-            // The primary does not know the version any more: it wants that of the last write.
-            let is_newest = wanted.is_zero() && !pg.missing.contains(&soid) && soid <= pg.info.last_backfill;
-            let here = pg.push_info(env, &soid).filter(|i| i.version == wanted || is_newest);
-            match here {
-                Some(info) => {
-                    let info = to_send(env, info, &pull);
-                    let transfer = Transfer { info, progress: pull.recovery_progress, awaited: 0 };
-                    let piece = Piece { to: from, transfer, is_repair: false, max_bytes };
-                    let state = pg.start_piece(env, piece);
-                    self.piece_pulled(pg, env, &soid, from, &state);
-                }
-                None => pg.refuse_object(env, from, soid),
-            }
+            // The cost of a pull is how much the primary wants at most.
+            let state = pg.answer_pull(env, from, pull, m.cost);
+            self.piece_pulled(pg, env, from, state);
         }
     }
 
     /// Tells the primary if a piece that it asked for cannot be read.
-    pub(crate) fn piece_pulled(&self, pg: &PgCopy, env: &mut Env, soid: &HObject, to: OsdId, state: &PieceState) {
-        if let PieceState::Failed = state {
-            pg.refuse_object(env, to, soid.clone());
+    pub(crate) fn piece_pulled(&self, pg: &PgCopy, env: &mut Env, to: OsdId, state: PieceState) {
+        if let Some(refusal) = state.into_unsent() {
+            pg.send_push(env, to, refusal, false);
         }
     }
 }

@@ -30,7 +30,7 @@ impl Primary {
         let soid = transfer.info.soid.clone();
         let is_repair = self.scrub.repairs.replaces_copy_of(&soid, to);
         let max_bytes = self.piece_max_bytes(pg, env, &soid);
-        let state = pg.start_piece(env, Piece { to, transfer, is_repair, max_bytes });
+        let state = pg.start_piece(env, Piece { to, transfer, is_repair, is_salvage: false, max_bytes });
         self.piece_pushed(pg, env, &soid, to, state);
     }
 
@@ -50,7 +50,9 @@ impl Primary {
                     t.progress = progress;
                 }
             }
-            PieceState::Failed => self.source_failed(pg, env, soid),
+            PieceState::Own(answer) => self.salvage_answered(env, to, *answer),
+            PieceState::Failed(answer) if to == pg.whoami => self.salvage_answered(env, to, *answer),
+            PieceState::Failed(_) => self.source_failed(pg, env, soid),
         }
     }
 
@@ -118,7 +120,7 @@ impl Primary {
         if replicas.is_empty() {
             return Pushes::NotNeeded;
         }
-        if self.has_replaceable_wrong_size(pg, env, soid) {
+        if self.has_replaceable_flaw(pg, env, soid) {
             return Pushes::Unreadable;
         }
         let Some(info) = pg.push_info(env, soid) else { return Pushes::Unreadable };
@@ -166,7 +168,7 @@ impl Primary {
     /// was to get.
     pub(crate) fn transfer_again(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
         for (soid, _, transfer) in self.recovery.pulls().filter(|(_, from, _)| *from == osd) {
-            env.send_osd(osd, self.pull_message(pg, env, soid, transfer));
+            env.send_osd(osd, self.next_pull(pg, env, soid, transfer));
         }
         for soid in self.recovery.undeleted_at(osd) {
             if let Some(item) = self.missing_loc.needs(soid) {

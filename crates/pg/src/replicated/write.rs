@@ -312,6 +312,7 @@ impl Primary {
         }
         self.trim_committed(pg, env, repop.tid);
         self.scrub.write_committed(env.now, repop.tid);
+        self.wake_salvage(env.now);
         self.answer_repetitions(pg, env, repop.version);
         pg.requeue_for_room();
     }

@@ -49,7 +49,7 @@ use std::time::Duration;
 use messages::{MOSDRepScrubMap, MOSDScrubReserve};
 use node::{Level, Now, Token};
 use types::dump::Dump;
-use types::{HObject, ObjectStatSum, OsdId, pg_state};
+use types::{HObject, ObjectStatSum, OsdId, pg_state, shard_error};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -177,6 +177,14 @@ impl Scrub {
         self.run.as_ref().is_some_and(|r| r.blocks(head))
     }
 
+    /// The objects of which a repair or the last scrub has found no readable copy.
+    pub fn unreadable_objects(&self) -> impl Iterator<Item = &HObject> {
+        let is_unreadable = |f: &&Finding| {
+            f.report.shards.values().all(|s| s.errors & (shard_error::READ_ERROR | shard_error::MISSING) != 0)
+        };
+        self.undecided.iter().filter(is_unreadable).map(|f| &f.soid).chain(self.repairs.unrecoverable())
+    }
+
     /// An object was written.
     pub fn written(&mut self, soid: &HObject, stats: &ObjectStatSum) {
         if let Some(run) = &mut self.run {
@@ -301,10 +309,7 @@ impl Primary {
                     self.finish_scrub(pg, env);
                 }
             }
-            Progress::Interrupted => {
-                pg.scrub_request = self.scrub.interrupted().or(pg.scrub_request);
-                self.abort_scrub(pg, env);
-            }
+            Progress::Interrupted => self.postpone_scrub(pg, env),
             Progress::Failed => self.abort_scrub(pg, env),
         }
     }
@@ -356,6 +361,12 @@ impl Primary {
         self.scrub.results = Some(Results::default());
         self.scrub.repair_failed = false;
         pg.stat_changed(env);
+    }
+
+    /// Ends the current scrub, if any. One that was requested runs again later.
+    pub(crate) fn postpone_scrub(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        pg.scrub_request = self.scrub.interrupted().or(pg.scrub_request);
+        self.abort_scrub(pg, env);
     }
 
     /// Ends the current scrub without a result.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use node::Level;
-use types::{HObject, OsdId};
+use types::{EVersion, HObject, OsdId};
 
 use super::compare::Finding;
 use super::keep_copy::log_choices;
@@ -163,8 +163,8 @@ impl Primary {
                 self.scrub.repairs.take(soid);
                 return self.look_elsewhere(pg, env);
             }
-            // A copy of the wrong size is better than none.
-            if self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) && !pg.has_wrong_size(env.store, soid) {
+            // A flawed copy is better than none.
+            if self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) && !pg.is_flawed(env.store, soid) {
                 // Another member needs the object for recovery, and nobody has it: it is unfound.
                 self.scrub.repairs.take(soid);
                 return;
@@ -205,6 +205,20 @@ impl Primary {
         self.replace_source(pg, env, soid, version)
     }
 
+    /// Our copy has been rebuilt, and replaces all others once it is on disk. A scrub then verifies the result.
+    pub(crate) fn repair_from_salvaged(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject, version: EVersion) {
+        let lacking = self.replicas_lacking(pg, soid);
+        let bad = self.replicas().filter(|osd| self.is_backfilled_at(*osd, soid) && !lacking.contains(osd)).collect();
+        let copies = BadCopies { soid: soid.clone(), bad, good: vec![pg.whoami], version, is_delete: false };
+        // Those that lack it must not keep parts of an older copy either.
+        self.mark_bad_copies(pg, &BadCopies { bad: [&copies.bad[..], &lacking].concat(), ..copies.clone() });
+        self.scrub.repairs.started(Repair::of_unreadable(copies, pg.info.last_update));
+        self.scrub.repairs.set_unrecoverable(soid, false);
+        self.scrub.undecided.retain(|f| f.soid != *soid);
+        pg.scrub_request = Some(Kind::REPAIR);
+        self.schedule_scrub(pg, env);
+    }
+
     // --- ends
 
     /// The repair of an object cannot continue.
@@ -224,7 +238,7 @@ impl Primary {
             results.remove(soid);
         }
         pg.count_repaired(repair.shallow, repair.deep, replaced);
-        if replaced {
+        if replaced && !bad.is_empty() {
             self.scrub.repairs.replaced(repair);
             if !is_delete && bad.contains(&pg.whoami) {
                 env.scrubs.count_repair();

@@ -139,8 +139,9 @@ pub(crate) struct Repairs {
     next_start: Option<Duration>,
     /// Objects without a readable copy. They are not tried again in this interval.
     unrecoverable: BTreeSet<HObject>,
-    /// Copies of ours that were unreadable: when last, and how often in a row.
-    unreadable: BTreeMap<HObject, (Duration, u32)>,
+    /// Copies of ours that were unreadable: when last, and how often in a row. Each version counts by itself, because a
+    /// rollback can bring an old bad block back.
+    unreadable: BTreeMap<(HObject, EVersion), (Duration, u32)>,
     /// The clones that have been replaced since the last summary, and on which OSDs.
     replaced_clones: BTreeMap<HObject, Vec<OsdId>>,
     /// Heads whose overlaps have yet to be cleared, and from which snapshot on.
@@ -161,6 +162,10 @@ impl Repairs {
 
     pub fn is_unrecoverable(&self, soid: &HObject) -> bool {
         self.unrecoverable.contains(soid)
+    }
+
+    pub fn unrecoverable(&self) -> impl Iterator<Item = &HObject> {
+        self.unrecoverable.iter()
     }
 
     pub fn is_repairing(&self, soid: &HObject) -> bool {
@@ -300,11 +305,11 @@ impl Repairs {
 
     /// A copy of ours is unreadable and will be replaced. If that has happened several times in a short time, the disk is
     /// failing, and the OSD should leave its PGs to the others.
-    pub fn count_unreadable(&mut self, pgid: PgId, env: &mut Env, soid: &HObject) {
+    pub fn count_unreadable(&mut self, pgid: PgId, env: &mut Env, soid: &HObject, version: EVersion) {
         let now = env.now.mono;
         self.replaced_clones.clear();
         self.unreadable.retain(|_, (at, _)| now < *at + UNREADABLE_WITHIN);
-        let (at, times) = self.unreadable.entry(soid.clone()).or_insert((now, 0));
+        let (at, times) = self.unreadable.entry((soid.clone(), version)).or_insert((now, 0));
         (*at, *times) = (now, *times + 1);
         if *times > REPLACED_MAX {
             let why = format!("{pgid} {soid} was repaired {REPLACED_MAX} times and cannot be read back");

@@ -343,12 +343,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         ["mark_unfound_lost", how] => {
             let how = if *how == "revert" { pg::Lost::Revert } else { pg::Lost::Delete };
-            let mut answer = String::new();
-            c.with_pg(primary, |pg, env| {
-                answer = pg.mark_unfound_lost(env, how).unwrap_or_else(|(e, s)| format!("{e}: {s}"))
-            });
-            c.settle();
-            return Some(answer);
+            return command(c, |pg, env| pg.mark_unfound_lost(env, how));
         }
         ["info", osd] => return Some(c.pg(num(osd)).map_or("no copy".into(), |pg| show::info(pg.info()))),
         // The last version that users have seen.
@@ -389,12 +384,10 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.settle();
         }
         ["keep", name, "of", osd] => {
-            let mut answer = String::new();
-            c.with_pg(primary, |pg, env| {
-                answer = pg.keep_copy(env, name, num(osd)).unwrap_or_else(|(e, s)| format!("{e}: {s}"));
-            });
-            c.settle();
-            return Some(answer);
+            return command(c, |pg, env| pg.keep_copy(env, name, num(osd)));
+        }
+        ["salvage", confirmed @ ..] => {
+            return command(c, |pg, env| pg.salvage(env, !confirmed.is_empty()));
         }
         ["copies"] => {
             let mut answer = String::new();
@@ -404,22 +397,11 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         // `accept_copy`, with `confirmed` to do it.
         ["accept", osd, confirmed @ ..] => {
             let (osd, sure) = (num(osd), !confirmed.is_empty());
-            let mut answer = String::new();
-            c.with_pg(primary, |pg, env| {
-                answer = pg.accept_copy(env, osd, sure).unwrap_or_else(|(e, s)| format!("{e}: {s}"));
-            });
-            c.settle();
-            return Some(answer);
+            return command(c, |pg, env| pg.accept_copy(env, osd, sure));
         }
         // `rebuild_snapset`, with `confirmed` to do it.
         ["rebuild", name, confirmed @ ..] => {
-            let mut answer = String::new();
-            c.with_pg(primary, |pg, env| {
-                answer =
-                    pg.rebuild_snapset(env, name, !confirmed.is_empty()).unwrap_or_else(|(e, s)| format!("{e}: {s}"));
-            });
-            c.settle();
-            return Some(answer);
+            return command(c, |pg, env| pg.rebuild_snapset(env, name, !confirmed.is_empty()));
         }
         // `tell PG scrub|deep_scrub SECS`
         ["age", verb, secs] => {
@@ -461,6 +443,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["hang", osd, at] => c.hosts.get_mut(&num(osd)).expect("an OSD").hang_at = at.parse().ok(),
         ["end_hanging_read", osd] => c.end_hanging_read(num(osd)),
         ["make_unreadable", osd, name] => c.make_unreadable(num(osd), name),
+        ["bad_block", osd, name, off] => c.damage_block(num(osd), name, num(off) as u64),
         // Changes the data without a read error.
         ["corrupt", osd, name, text] => {
             let data = bytes::Bytes::from((*text).to_owned());
@@ -517,9 +500,21 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["call", name, class, method] => return op(c, primary, name, vec![types::OsdOp::call(class, method, b"")]),
         ["ls"] => return op(c, primary, "", cluster::list()),
         ["clog"] => return Some(std::mem::take(&mut c.log).join("; ")),
+        // Only the lines with this word.
+        ["clog", word] => {
+            return Some(c.log.drain(..).filter(|line| line.contains(word)).collect::<Vec<_>>().join("; "));
+        }
         other => panic!("unknown command {other:?}"),
     }
     None
+}
+
+/// Gives the primary an operator's command, and returns the answer.
+fn command(c: &mut Cluster, f: impl Fn(&mut pg::Pg, &mut pg::Env) -> Result<String, (i32, String)>) -> Option<String> {
+    let mut answer = String::new();
+    c.with_pg(c.leader(), |pg, env| answer = f(pg, env).unwrap_or_else(|(e, s)| format!("{e}: {s}")));
+    c.settle();
+    Some(answer)
 }
 
 fn num(word: &str) -> i32 {
@@ -605,6 +600,7 @@ cases!(
     unfound,
     scrub,
     repair,
+    salvage,
     damage,
     replica_read,
     watches,

@@ -74,6 +74,16 @@ impl Cluster {
         }
     }
 
+    /// The same for one block.
+    pub fn damage_block(&mut self, osd: OsdId, name: &str, off: u64) {
+        for oid in self.named(osd, name) {
+            let host = self.hosts.get_mut(&osd).expect("a host");
+            for store in [&mut host.live, &mut host.durable] {
+                store.make_block_unreadable(Coll::Pg(self.pgid), &oid, off).expect("it is there");
+            }
+        }
+    }
+
     /// Changes an object on a disk.
     pub fn tamper(&mut self, osd: OsdId, name: &str, change: impl Fn(Coll, GHObject) -> TxOp) {
         for oid in self.named(osd, name) {

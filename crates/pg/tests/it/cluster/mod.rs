@@ -319,7 +319,10 @@ impl Cluster {
                     if self.older == Some(osd) && matches!(msg.body, Body::MOSDPGInfo2(_)) {
                         msg.tid = 0;
                     }
-                    if let Body::MOSDPGPush(m) = &msg.body {
+                    if let Body::MOSDPGPush(m) = &mut msg.body {
+                        for refusal in m.pushes.iter_mut().filter(|p| p.version.is_zero() && self.older == Some(osd)) {
+                            *refusal = messages::PushOp { soid: refusal.soid.clone(), ..Default::default() };
+                        }
                         self.pushed += m.pushes.iter().map(|p| p.data.len()).sum::<usize>();
                     }
                     self.net.push_back((osd, to, recoded(msg)));

@@ -1,0 +1,65 @@
+//! Where a salvage looks for the data of an object.
+
+use types::{EVersion, HObject, IntervalSet, OsdId, SNAP_HEAD};
+
+use crate::copy::PgCopy;
+use crate::env::Env;
+use crate::old_copy::changed_ranges;
+use crate::primary::Primary;
+
+/// An object that an OSD may have. It sends nothing unless it has exactly this version. Version 0 only asks a member
+/// which one it has.
+#[derive(Debug, Clone)]
+pub(super) struct Source {
+    pub osd: OsdId,
+    pub soid: HObject,
+    pub version: EVersion,
+    /// Of another version or clone, the ranges in which it has the same data.
+    pub shared: Option<IntervalSet>,
+}
+
+impl Primary {
+    /// Those that are up, beginning with this one.
+    pub(super) fn osds_with_pg(&self, pg: &PgCopy) -> impl Iterator<Item = OsdId> {
+        let others = self.peers.info.iter().filter(|(osd, info)| **osd != pg.whoami && !info.is_empty());
+        [pg.whoami].into_iter().chain(others.map(|(osd, _)| *osd).filter(|osd| pg.map.is_up(*osd)))
+    }
+
+    /// The best come first. A copy with a bad block may count as missing, so all OSDs are asked.
+    pub(super) fn salvage_sources(&self, pg: &PgCopy, env: &Env, soid: &HObject, need: EVersion) -> Vec<Source> {
+        let reverted_to = Some(pg.version_to_fetch(need)).filter(|version| *version != need);
+        let mut sources = Vec::new();
+        for version in [need].into_iter().chain(reverted_to).filter(|version| !version.is_zero()) {
+            sources.extend(self.osds_with_pg(pg).map(|osd| Source { osd, soid: soid.clone(), version, shared: None }));
+        }
+        sources.extend(self.osds_with_pg(pg).filter_map(|osd| self.older_copy(pg, osd, soid, need)));
+        sources.extend(newer_neighbour(pg, env, soid));
+        let any_version = |osd| Source { osd, soid: soid.clone(), version: EVersion::ZERO, shared: None };
+        sources.extend(pg.actingset().into_iter().map(any_version));
+        sources
+    }
+
+    /// The copy of an OSD that has missed writes, if the log tells what they changed.
+    fn older_copy(&self, pg: &PgCopy, osd: OsdId, soid: &HObject, need: EVersion) -> Option<Source> {
+        let (info, missing) = match osd == pg.whoami {
+            true => (&pg.info, Some(&pg.missing)),
+            false => (self.peers.info.get(&osd)?, self.peers.missing.get(&osd)),
+        };
+        let newest = missing.and_then(|missing| missing.get(soid)).map_or(info.last_update, |item| item.have);
+        let prior = |version: &EVersion| pg.log.find(*version).map(|e| e.prior_version).filter(|v| v < version);
+        let version = std::iter::successors(Some(need), prior).find(|v| *v <= newest).filter(|v| *v != need)?;
+        let mut shared = IntervalSet::from_iter([(0, os::OBJECT_SIZE_MAX)]);
+        shared.subtract(&changed_ranges(&pg.log, (soid, version), (soid, need))?);
+        Some(Source { osd, soid: soid.clone(), version, shared: Some(shared) })
+    }
+}
+
+/// Our copy of the member that follows a clone. It has had its turn, and does not share the zeros that it may have got.
+fn newer_neighbour(pg: &PgCopy, env: &Env, clone: &HObject) -> Option<Source> {
+    let family = pg.family(env, clone);
+    let shared = Some(family.clone_overlap.get(&clone.snap)?.clone());
+    let soid = clone.with_snap(family.clones.iter().copied().find(|snap| *snap > clone.snap).unwrap_or(SNAP_HEAD));
+    let version = pg.stored_version(env.store, &soid).ok()??;
+    let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());
+    is_current.then_some(Source { osd: pg.whoami, soid, version, shared })
+}
