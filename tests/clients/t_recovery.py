@@ -152,3 +152,75 @@ def with_a_bad_block_in_the_only_copy_a_read_and_a_backfill_wait_for_the_osd_tha
         c.wait_clean()
         assert_copies_are_intact(c)
         assert all(io.read(name, SIZE) == data for name, data in objects.items())
+
+
+def salvage(c: Cluster, pgid: str, *flags: str) -> str:
+    """Runs a salvage, and returns what it has logged."""
+    def lines():
+        return [line for line in c.ceph('log', 'last', '1000').text.splitlines() if f'{pgid} salvage' in line]
+
+    before = len(lines())
+    # Both programs must know the command.
+    if flags:
+        c.spirula('ceph', 'tell', pgid, 'salvage', *flags)
+    else:
+        c.ceph('tell', pgid, 'salvage')
+    c.wait('the salvage', lambda: any('salvage:' not in line for line in lines()[before:]), 60)
+    return '\n'.join(lines()[before:])
+
+
+@test
+def a_salvage_keeps_all_of_an_object_and_its_snapshot_but_the_bad_block_of_the_last_copy(t):
+    with Cluster(t.binary) as c, rados.Rados(conffile=c.conf) as client:
+        c.pool('p', pgs=1, size=2, min_size=1)
+        c.wait_clean()
+        io = client.open_ioctx('p')
+        data, bad = content('o', SIZE), 300 * BLOCK
+        io.write_full('o', data)
+        io.create_snap('before')
+        io.write('o', b'new', 0)
+        pg = pgs(c)[0]
+        lost, last = pg['acting']
+        c.stop(f'osd.{lost}')
+        c.stop(f'osd.{last}')
+        damage_block(c, last, data[bad:bad + BLOCK])
+        c.start(f'osd.{last}')
+        c.ask('osd', 'out', lost)
+        c.wait('recovery to stop', lambda: 'unfound' in pgs(c)[0]['state'], 30)
+        c.ceph('tell', pg['pgid'], 'salvage', '--yes-i-really-mean-it', rc=22)
+        c.ceph('osd', 'lost', str(lost), '--yes-i-really-mean-it')
+        assert f'tell {pg["pgid"]} salvage' in c.spirula('explain', rc=None).text
+
+        said = salvage(c, pg['pgid'])
+        assert said.count(f'4096 bytes ({bad}~4096) unreadable') == 2, said
+        writing = io.aio_append('o', b'end')
+        said = salvage(c, pg['pgid'], '--yes-i-really-mean-it')
+        assert said.count(f'4096 bytes ({bad}~4096) replaced by zeros') == 2, said
+        writing.wait_for_complete()
+        c.wait('recovery', lambda: pgs(c)[0]['state'] == 'active+clean', 30)
+        assert_copies_are_intact(c)
+        kept = data[:bad] + bytes(BLOCK) + data[bad + BLOCK:]
+        assert io.read('o', 2 * SIZE) == b'new' + kept[3:] + b'end'
+        io.set_read(io.lookup_snap('before').snap_id)
+        assert io.read('o', 2 * SIZE) == kept
+
+
+@test
+def a_salvage_makes_a_whole_object_of_copies_with_different_bad_blocks(t):
+    with Cluster(t.binary) as c, rados.Rados(conffile=c.conf) as client:
+        c.pool('p', pgs=1)
+        c.wait_clean()
+        io = client.open_ioctx('p')
+        data, pgid = content('o', SIZE), pgs(c)[0]['pgid']
+        io.write_full('o', data)
+        for osd in range(3):
+            c.stop(f'osd.{osd}')
+            damage_block(c, osd, data[osd * BLOCK:][:BLOCK])
+            c.start(f'osd.{osd}')
+        c.wait_clean()
+        c.ask('pg', 'repair', pgid)
+        c.wait('the repair to fail', lambda: 'failed_repair' in pgs(c)[0]['state'], 30)
+        assert f'tell {pgid} salvage' in c.spirula('explain', rc=None).text
+        assert '1 restored without loss' in salvage(c, pgid)
+        c.wait('no errors', lambda: pgs(c)[0]['state'] == 'active+clean', 30)
+        assert io.read('o', SIZE) == data

@@ -205,6 +205,11 @@ impl Command {
         Self::mgr(format!("ceph pg {what} {pg}"), json!({"prefix": format!("pg {what}"), "pgid": pg.to_string()}))
     }
 
+    pub(crate) fn salvage(pg: PgId) -> Self {
+        let json = json!({"prefix": "salvage", "pgid": pg.to_string()});
+        Self { text: format!("ceph tell {pg} salvage"), act: Act::Ask(To::Pg(pg), json) }
+    }
+
     pub(crate) fn mark_unfound_lost(pg: PgId, how: &str) -> Self {
         let json = json!({"prefix": "pg", "pgid": pg.to_string(), "cmd": "mark_unfound_lost", "mulcmd": how});
         Self { text: format!("ceph pg {pg} mark_unfound_lost {how}"), act: Act::Ask(To::Pg(pg), json) }

@@ -3,7 +3,7 @@
 use sorted::SortedSet;
 use types::{OsdId, PgId};
 
-use super::{pools_of, start_osds};
+use super::{pools_of, salvage, start_osds};
 use crate::command::Command;
 use crate::facts::{BadObject, BadSnapset, Facts, PgFacts};
 use crate::finding::{Advice, Finding, Safety, Severity, Text, Waiting, codes};
@@ -43,6 +43,11 @@ impl Damage<'_> {
         self.objects.iter().filter(|o| o.is_undecided()).count()
     }
 
+    /// Objects with bad blocks in every copy.
+    fn unreadable(&self) -> usize {
+        self.objects.iter().filter(|o| o.is_unreadable()).count()
+    }
+
     /// OSDs that are down and have the only good copy of an object.
     fn good_but_down(&self, f: &Facts) -> Vec<OsdId> {
         let only_there = |o: &&BadObject| !o.is_undecided() && !o.good.iter().any(|osd| f.is_up(*osd));
@@ -70,10 +75,13 @@ fn finding(f: &Facts, id: PgId, pg: &PgFacts, damage: &Damage) -> Finding {
                 format!("the good copies are on {osds}, which {are} down").into()
             }
             (.., 0) => "intact: every object has a good copy".into(),
+            (.., n) if n == damage.unreadable() => "blocks that are bad in every copy are lost".into(),
             (.., n) => format!("{} may be wrong in every copy", objects(n)).into(),
         },
         io: match f.spirula {
-            _ if !good_but_down.is_empty() => "reads of objects without a good copy may fail".into(),
+            _ if !good_but_down.is_empty() || damage.unreadable() > 0 => {
+                "reads of objects without a good copy may fail".into()
+            }
             true if damage.snapsets.iter().any(|s| s.errors.contains("snapset_corrupted")) => {
                 "not affected, except that access to an object with an unreadable snapset fails".into()
             }
@@ -106,6 +114,7 @@ fn sentence(id: PgId, pg: &PgFacts, damage: &Damage, bad: &[OsdId]) -> Text {
             let copies = if bad.len() == 1 && count == 1 { "a bad copy" } else { "bad copies" };
             format!("{osds} {} {copies} of {}; good copies exist elsewhere", words::has(bad.len()), objects(count))
         }
+        (_, n) if n == damage.unreadable() => format!("no copy of {} can be read completely", objects(n)),
         (_, n) => {
             let of = if n == count { objects(n) } else { format!("{n} of {}", objects(count)) };
             format!("{osds} {} bad copies, and for {of} nothing shows which copy is good", words::has(bad.len()))
@@ -125,6 +134,9 @@ fn waiting(f: &Facts, damage: &Damage) -> Waiting {
     if !damage.snapsets.is_empty() {
         return Waiting::no("will not help unless a repair can reconstruct the snapsets");
     }
+    if damage.unreadable() > 0 {
+        return Waiting::no("will not help: a repair needs one good copy");
+    }
     if undecided > 0 && undecided == damage.objects.len() {
         return Waiting::no("will not help: no scrub can tell which copy is good");
     }
@@ -136,6 +148,7 @@ fn waiting(f: &Facts, damage: &Damage) -> Waiting {
 
 fn advice(f: &Facts, id: PgId, damage: &Damage) -> Vec<Advice> {
     let mut all = Vec::new();
+    all.extend((f.spirula && damage.unreadable() > 0).then(|| salvage(id)));
     if !damage.is_repairing {
         let starts = starts(f, id);
         if damage.objects.is_empty() && damage.snapsets.is_empty() {
@@ -150,7 +163,7 @@ fn advice(f: &Facts, id: PgId, damage: &Damage) -> Vec<Advice> {
         return all;
     }
     let has_bad_snapset = |o: &BadObject| damage.snapsets.iter().any(|s| s.name == o.name);
-    let undecided = damage.objects.iter().filter(|o| o.is_undecided() && !has_bad_snapset(o));
+    let undecided = damage.objects.iter().filter(|o| o.is_undecided() && !o.is_unreadable() && !has_bad_snapset(o));
     all.extend(undecided.take(COMMANDS_MAX).map(|o| keep_copy(id, o)));
     if !damage.is_repairing {
         all.extend(damage.snapsets.iter().take(COMMANDS_MAX).map(|s| rebuild_snapset(id, s)));
@@ -238,6 +251,16 @@ mod tests {
         };
         assert_eq!(advice("size_mismatch"), [true, false]);
         assert_eq!(advice("clone_missing"), [false, true]);
+    }
+
+    #[test]
+    fn read_errors_in_all_copies_call_for_a_salvage_and_not_for_a_choice() {
+        let (f, id) = (Facts { spirula: true, ..Lab::default().facts() }, PgId::new(1, 0));
+        let bad = [0, 1].map(|osd| crate::facts::BadCopy { osd, errors: vec!["read_error".to_owned()] }).to_vec();
+        let damage =
+            Damage { objects: &[BadObject { bad, ..BadObject::default() }], snapsets: &[], is_repairing: false };
+        let commands: Vec<String> = advice(&f, id, &damage).into_iter().map(|a| a.command.text).collect();
+        assert_eq!(commands, ["ceph tell 1.0 salvage", "ceph pg repair 1.0"]);
     }
 
     #[test]

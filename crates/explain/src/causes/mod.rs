@@ -247,6 +247,13 @@ fn marked_out_in(f: &Facts, osds: &[OsdId]) -> Option<u64> {
     wait?.into_iter().max()
 }
 
+/// For objects that may have no other copies than damaged ones.
+fn salvage(id: PgId) -> Advice {
+    let does = "reads all damaged copies block by block, and restores each object whose blocks can all be read somewhere; \
+                `ceph log last` then lists the blocks that cannot, and the command that keeps the rest";
+    Advice::new(Command::salvage(id), does, Safety::Yes("it gives up nothing without --yes-i-really-mean-it".into()))
+}
+
 /// The pools of these PGs, each once.
 fn pools_of(pgs: &[PgId]) -> Vec<PoolId> {
     let mut pools: Vec<PoolId> = pgs.iter().map(|pg| pg.pool).collect();

@@ -16,7 +16,7 @@ pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     let pgs = f.pgs.iter().filter(|(id, pg)| is_inactive(pg) && !is_explained(id)).map(|(id, _)| *id);
     let (unknown, peering): (Vec<PgId>, Vec<PgId>) = pgs.partition(|id| f.pgs[id].is_unknown());
     if !unknown.is_empty() {
-        let sentence = format!("No OSD has reported {} since the manager started.", words::pgs(&unknown));
+        let sentence = format!("No OSD has reported {} to this manager yet.", words::pgs(&unknown));
         let waiting = Waiting::yes(Some(NORMAL_SECS), "will help: OSDs report every few seconds");
         found.push(Finding { waiting, ..finding(unknown, sentence) });
     }

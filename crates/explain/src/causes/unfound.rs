@@ -3,7 +3,7 @@
 use sorted::SortedSet;
 use types::{OsdId, PgId};
 
-use super::{downtime, pools_of, start_osds};
+use super::{downtime, pools_of, salvage, start_osds};
 use crate::command::Command;
 use crate::facts::{Facts, PgFacts};
 use crate::finding::{Advice, Finding, Safety, Severity, Waiting, codes};
@@ -18,13 +18,15 @@ pub fn find(f: &Facts, found: &mut Vec<Finding>) {
 fn finding(f: &Facts, id: PgId, pg: &PgFacts) -> Finding {
     let query = f.queries.get(&id);
     let candidates = query.map(|q| &q.might_have_unfound[..]).unwrap_or_default();
-    let down: SortedSet<OsdId> = candidates.iter().filter(|m| !f.is_up(m.osd) && m.osd >= 0).map(|m| m.osd).collect();
+    // The PG also lists those that were removed or declared lost.
+    let may_return = |osd: &OsdId| f.osds.get(osd).is_some_and(|o| !o.up && o.lost_at <= o.up_from);
+    let down: SortedSet<OsdId> = candidates.iter().map(|m| m.osd).filter(may_return).collect();
     let down: Vec<OsdId> = down.into_iter().collect();
     let unqueried = candidates.iter().filter(|m| f.is_up(m.osd) && m.status != "already probed");
     let unqueried: Vec<OsdId> = unqueried.map(|m| m.osd).collect();
     let objects = words::count(pg.unfound, "object");
     let source = match (&down[..], &unqueried[..]) {
-        ([], []) => "all OSDs that could have it were queried".to_owned(),
+        ([], []) => "all OSDs that could have it were queried or are lost".to_owned(),
         ([], osds) => format!("{} {} not answered yet", words::osds(osds), words::has(osds.len())),
         (osds, _) => {
             let (osds, are) = (words::osds(osds), words::is(osds.len()));
@@ -33,17 +35,22 @@ fn finding(f: &Facts, id: PgId, pg: &PgFacts) -> Finding {
     };
     let mut evidence: Vec<String> = down.iter().map(|osd| downtime(f, *osd)).collect();
     if let Some(names) = f.unfound.get(&id).filter(|names| !names.is_empty()) {
-        evidence.push(format!("unfound: {}", words::list(names)));
+        // Clones have the name of their head.
+        let mut names = names.clone();
+        names.dedup();
+        evidence.push(format!("unfound: {}", words::list(&names)));
     }
     let mut advice = start_osds(f, &down, "the PG then recovers the objects from it by itself");
     if query.is_some() {
         advice.extend(down.iter().take(3).map(|osd| declare_lost(*osd, &objects)));
+        advice.extend((f.spirula && down.is_empty()).then(|| salvage(id)));
         advice.push(give_up(id, &objects, &down));
     }
     let sentence = format!("PG {id} cannot find the newest version of {objects}; {source}.");
     Finding {
         evidence,
         data: match down.is_empty() && unqueried.is_empty() {
+            true if f.spirula => "lost unless a damaged copy can be salvaged, or a removed disk comes back".into(),
             true => format!("the newest version of {objects} is lost unless a removed disk comes back").into(),
             false => "recoverable as long as the disks of those OSDs are intact".into(),
         },
@@ -77,4 +84,25 @@ fn give_up(id: PgId, objects: &str, down: &[OsdId]) -> Advice {
     let does = format!("gives up on {objects}: each reverts to its previous version, or is deleted if it has none");
     Advice::new(Command::mark_unfound_lost(id, "revert"), does, Safety::No(why.into()))
         .with_risk("the last acknowledged writes to them are lost")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::{Query, UnfoundAt};
+    use crate::testing::Lab;
+
+    #[test]
+    fn a_salvage_comes_first_once_the_osds_that_are_down_are_lost_or_removed() {
+        let (mut f, id) = (Facts { spirula: true, ..Lab { down: vec![2], ..Lab::default() }.facts() }, PgId::new(1, 0));
+        let might_have_unfound = vec![UnfoundAt { osd: 2, status: "osd is down".to_owned() }];
+        f.queries.insert(id, Query { might_have_unfound, ..Query::default() });
+        let pg = PgFacts { unfound: 1, ..PgFacts::in_state("active+backfill_unfound".to_owned()) };
+        let first = |f: &Facts| finding(f, id, &pg).advice[0].command.text.clone();
+        assert!(first(&f).contains("start"));
+        f.osds.get_mut(&2).unwrap().lost_at = u32::MAX;
+        assert_eq!(first(&f), "ceph tell 1.0 salvage");
+        f.osds.remove(&2);
+        assert_eq!(first(&f), "ceph tell 1.0 salvage");
+    }
 }

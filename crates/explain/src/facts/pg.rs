@@ -178,6 +178,13 @@ impl BadObject {
         self.bad.is_empty() || self.good.is_empty()
     }
 
+    /// Whether every copy that exists has a read error.
+    pub fn is_unreadable(&self) -> bool {
+        let has = |copy: &BadCopy, error: &str| copy.errors.iter().any(|e| e == error);
+        let mut existing = self.bad.iter().filter(|copy| !has(copy, "missing")).peekable();
+        self.good.is_empty() && existing.peek().is_some() && existing.all(|copy| has(copy, "read_error"))
+    }
+
     pub(super) fn decode(v: &Value) -> Self {
         let errors = |v: &Value| items(v, "errors").filter_map(|e| e.as_str().map(str::to_owned)).collect::<Vec<_>>();
         let copies = items(v, "shards").map(|s| BadCopy { osd: int(s, "osd") as OsdId, errors: errors(s) });
