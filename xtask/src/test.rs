@@ -41,6 +41,7 @@ const LONG_SCENARIOS: &[(&str, &str)] = &[
     ("seeds: long", "--long"),
     ("seeds: sick disk", "--sick"),
     ("seeds: full disks", "--full"),
+    ("seeds: salvage", "--salvage"),
     ("seeds: explain", "--explain"),
 ];
 
@@ -59,7 +60,7 @@ const SOAK: Shares = Shares {
     crashes: 60,
     power_cuts: 15,
     disks: DISKS,
-    seeds: 65,
+    seeds: 57,
     from: 1000,
     long_scenarios: LONG_SCENARIOS,
     fuzz: 100,

@@ -1,10 +1,10 @@
 //! Runs random scenarios: `sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] [--mons 1]
-//! [--wide 1] [--long 1] [--sick 1] [--full 1] [--explain 1] [--bug NAME]`.
+//! [--wide 1] [--long 1] [--sick 1] [--full 1] [--salvage 1] [--explain 1] [--bug NAME]`.
 //!
 //! With `--seconds`, new scenarios start until that time is over; with `--mons 1` the scenarios are those about
 //! monitors; with `--wide 1` clusters have many OSDs and PGs; with `--long 1` there are more faults, and maintenance;
-//! `--sick 1` adds a disk that damages objects, `--full 1` disks that fill up; with `--explain 1` what `explain` calls
-//! safe is carried out.
+//! `--sick 1` adds a disk that damages objects, `--full 1` disks that fill up; with `--salvage 1` all copies have bad
+//! blocks; with `--explain 1` what `explain` calls safe is carried out.
 //!
 //! Without a first seed it is chosen by the clock: each sweep looks somewhere else, and says where. A seed
 //! that breaks a rule is run again with its trace, of which the last lines are printed. With a bug that is
@@ -19,7 +19,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use sim::{Trace, explain, mon_scenario, scenario};
+use sim::{Trace, bad_blocks, explain, mon_scenario, scenario};
 
 struct Args {
     seeds: u64,
@@ -41,6 +41,7 @@ enum Kind {
     Long,
     Sick,
     Full,
+    Salvage,
     /// What is called safe is carried out.
     Explain,
 }
@@ -51,6 +52,7 @@ const KINDS: &[(&str, Kind)] = &[
     ("--long", Kind::Long),
     ("--sick", Kind::Sick),
     ("--full", Kind::Full),
+    ("--salvage", Kind::Salvage),
     ("--explain", Kind::Explain),
 ];
 
@@ -85,7 +87,7 @@ impl Bug {
 }
 
 const USAGE: &str = "usage: sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] \
-                     [--mons 1] [--wide 1] [--long 1] [--sick 1] [--full 1] [--explain 1] [--bug NAME]";
+                     [--mons 1] [--wide 1] [--long 1] [--sick 1] [--full 1] [--salvage 1] [--explain 1] [--bug NAME]";
 
 fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -182,6 +184,7 @@ fn one(seed: u64, args: &Args) -> bool {
         Kind::Long => scenario::run_long,
         Kind::Sick => scenario::run_sick,
         Kind::Full => scenario::run_full,
+        Kind::Salvage => bad_blocks::run,
         Kind::Explain => return explained(seed),
     };
     let lines = args.trace;

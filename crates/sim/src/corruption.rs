@@ -21,14 +21,18 @@ pub enum Damage {
     None,
     /// Only what causes read errors.
     Unreadable,
-    /// Only that they lose their second half, which reads of that half detect.
-    Truncated,
+    /// Also an info that cannot be decoded, which any access detects.
+    Undecodable,
+    /// Only what recovery could pass on: they lose their second half, or their snapset cannot be decoded.
+    Flawed,
     /// Also what no read detects.
     Any,
 }
 
-/// The number of [`Damage::Truncated`] among all kinds.
+/// The numbers of some kinds of damage.
 const TRUNCATED: u64 = 9;
+const BAD_INFO: u64 = 6;
+const BAD_SNAPSET: u64 = 12;
 
 /// The corrupt objects of a disk.
 #[derive(Debug, Default)]
@@ -41,7 +45,8 @@ pub struct CorruptObjects {
 
 impl CorruptObjects {
     pub fn has(&self, coll: Coll, oid: &GHObject) -> bool {
-        self.names.contains(&(coll, oid.clone()))
+        // Splits and merges move objects between PGs.
+        self.names.iter().any(|(c, o)| o == oid && matches!(c, Coll::Pg(_)) == matches!(coll, Coll::Pg(_)))
     }
 
     fn has_family_of(&self, coll: Coll, oid: &GHObject) -> bool {
@@ -86,8 +91,9 @@ impl CorruptObjects {
         let kind = match allowed(coll, &oid) {
             Damage::None => return None,
             Damage::Unreadable => rng.below(2),
-            Damage::Truncated => TRUNCATED,
-            Damage::Any => rng.below(12),
+            Damage::Undecodable => *rng.pick(&[0, 1, BAD_INFO]),
+            Damage::Flawed => *rng.pick(&[TRUNCATED, BAD_SNAPSET]),
+            Damage::Any => rng.below(13),
         };
         let what = match kind {
             // An empty object has no blocks.
@@ -148,8 +154,8 @@ impl CorruptObjects {
                 txn.push(attrs("_broken", b"attribute"));
                 "it has an additional attribute"
             }
-            6 => {
-                let name = *rng.pick(&["_", "snapset"]);
+            BAD_INFO | BAD_SNAPSET => {
+                let name = if kind == BAD_INFO { "_" } else { "snapset" };
                 txn.push(attrs(name, b"broken"));
                 "its object info or snapset is malformed"
             }
@@ -195,6 +201,13 @@ fn any(store: &MemStore, rng: &mut Rng) -> Option<Name> {
     let (all, _) = store.list(coll, &GHObject::min(), usize::MAX).ok()?;
     let all: Vec<GHObject> = all.into_iter().filter(|o| !o.is_pgmeta()).collect();
     Some((coll, all.get(rng.below(all.len().max(1) as u64) as usize)?.clone()))
+}
+
+/// Whether an object has got an info or snapset that cannot be decoded.
+pub(crate) fn is_malformed(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> bool {
+    ["_", "snapset"]
+        .iter()
+        .any(|name| store.attr(coll, oid, name.as_bytes()) == Ok(Some(Bytes::from_static(b"broken"))))
 }
 
 fn exists(store: &MemStore, coll: Coll, oid: &GHObject) -> bool {

@@ -35,6 +35,10 @@ pub trait SimStore {
     /// Corrupts something silently, and returns a description if anything was changed. The model
     /// store keeps to what is `allowed` for each object.
     fn corrupt(&mut self, rng: &mut Rng, allowed: Allowed) -> Option<String>;
+    /// Makes the block at `off` of a durable object unreadable. Only the model store can.
+    fn damage_block(&mut self, _coll: Coll, oid: &GHObject, _off: u64) {
+        panic!("this store does not know where the blocks of {oid} are");
+    }
     /// Whether an object is known to be corrupt.
     fn is_corrupt(&self, _coll: Coll, _oid: &GHObject) -> bool {
         false
@@ -128,6 +132,12 @@ impl SimStore for ModelDisk {
         // Only durable data can be corrupted.
         self.pending.is_empty().then_some(())?;
         self.corrupt_objects.corrupt([&mut self.visible, &mut self.durable], rng, allowed)
+    }
+
+    fn damage_block(&mut self, coll: Coll, oid: &GHObject, off: u64) {
+        for store in [&mut self.visible, &mut self.durable] {
+            store.make_block_unreadable(coll, oid, off).expect("the object is durable");
+        }
     }
 
     fn is_corrupt(&self, coll: Coll, oid: &GHObject) -> bool {

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bad_blocks;
 pub mod client;
 pub mod cluster;
 pub mod copy_client;

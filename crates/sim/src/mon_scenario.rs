@@ -11,20 +11,12 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, Plan};
 use crate::rng::Rng;
-use crate::scenario::Summary;
+use crate::scenario::{Shown, Summary};
 use crate::trace::Trace;
 use crate::world::{FaultRates, HostId};
 
 /// Runs a seed. Panics with a description if an invariant is violated.
 pub fn run(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
-    struct Shown<'a>(Cluster, &'a mut dyn FnMut(&Trace));
-    impl Drop for Shown<'_> {
-        fn drop(&mut self) {
-            if std::thread::panicking() {
-                (self.1)(&self.0.world.trace);
-            }
-        }
-    }
     let mut rng = Rng::new(seed ^ 0x0030_a170_5000_3357);
     let plan = Plan {
         mons: *rng.pick(&[3, 3, 3, 5, 5, 7]),
@@ -64,7 +56,7 @@ pub fn run(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
     orders.settle(c);
     wait_quorum(c);
     c.settle();
-    Summary { trace_hash: c.world.trace.hash(), counts: c.work.borrow().history.counts, took: c.world.now() }
+    Summary::of(c)
 }
 
 /// Commands that each append one line to the cluster log.

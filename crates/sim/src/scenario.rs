@@ -27,6 +27,23 @@ pub struct Summary {
     pub took: Duration,
 }
 
+impl Summary {
+    pub(crate) fn of(c: &Cluster) -> Self {
+        Self { trace_hash: c.world.trace.hash(), counts: c.work.borrow().history.counts, took: c.world.now() }
+    }
+}
+
+/// A cluster whose trace is shown if the scenario fails.
+pub(crate) struct Shown<'a>(pub Cluster, pub &'a mut dyn FnMut(&Trace));
+
+impl Drop for Shown<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            (self.1)(&self.0.world.trace);
+        }
+    }
+}
+
 /// Runs a seed. Panics with a description if an invariant is violated.
 pub fn run(seed: u64) -> Summary {
     run_traced(seed, Trace::default(), &mut |_| {})
@@ -76,14 +93,6 @@ impl Shape {
 }
 
 fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
-    struct Shown<'a>(Cluster, &'a mut dyn FnMut(&Trace));
-    impl Drop for Shown<'_> {
-        fn drop(&mut self) {
-            if std::thread::panicking() {
-                (self.1)(&self.0.world.trace);
-            }
-        }
-    }
     let mut rng = Rng::new(seed ^ 0x005e_ed0f_5ce7_a210);
     let mut plan = plan(&mut rng);
     plan.keys = seed % 2 == 1;
@@ -125,7 +134,7 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
     pools.iter().for_each(|pool| c.create_pool_as(pool));
     c.wait_clean();
     play(c, &mut rng, shape, extras);
-    Summary { trace_hash: c.world.trace.hash(), counts: c.work.borrow().history.counts, took: c.world.now() }
+    Summary::of(c)
 }
 
 /// What is added to some scenarios.

@@ -11,7 +11,7 @@ use sorted::SortedSet;
 use types::{EVersion, GHObject, HObject, ObjectInfo, PoolId, SpgId, pg_state};
 
 use crate::cluster::{Cluster, Plan, PoolPlan};
-use crate::corruption::Damage;
+use crate::corruption::{Damage, is_malformed};
 use crate::rng::Rng;
 use crate::world::HostId;
 
@@ -71,7 +71,11 @@ impl SickDisk {
     pub fn damage(&mut self, c: &mut Cluster, rng: &mut Rng) {
         let allowed = |_, oid: &GHObject| {
             let is_old = oid.hobj.oid.as_bytes().starts_with(OLD_PREFIX.as_bytes());
-            if is_old || self.victims == Victims::Any { Damage::Unreadable } else { Damage::None }
+            match self.victims {
+                _ if is_old && oid.hobj.is_head() => Damage::Undecodable,
+                Victims::Any => Damage::Unreadable,
+                Victims::Old => Damage::None,
+            }
         };
         (0..rng.below(4)).for_each(|_| c.world.corrupt_in(self.host, &allowed));
         if rng.percent(50) {
@@ -114,7 +118,9 @@ impl SickDisk {
             if pgs.is_empty() {
                 return true;
             }
-            if self.victims == Victims::Any && Self::has_lost_last_copy(c) {
+            // With its info, an object may have lost its version, and then an OSD that was away cannot be trusted to have it.
+            let lacks_version = led(c).any(|pg| pg.unfound().any(|(_, need)| need.is_zero()));
+            if lacks_version || self.victims == Victims::Any && Self::has_lost_last_copy(c) {
                 return false;
             }
             assert!(c.world.now() < end, "never repaired: {damaged:?}\n{}", c.report());
@@ -135,7 +141,7 @@ fn old_data(n: u8) -> Bytes {
 }
 
 /// The PGs that take writes, on their primaries.
-fn led(c: &Cluster) -> impl Iterator<Item = &Pg> {
+pub(crate) fn led(c: &Cluster) -> impl Iterator<Item = &Pg> {
     c.world.osds().flat_map(|(_, osd)| osd.pgs()).filter(|pg| pg.may_write())
 }
 
@@ -149,11 +155,13 @@ fn has(store: &dyn ObjectRead, soid: &HObject, version: EVersion) -> bool {
 }
 
 fn is_readable(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> bool {
-    store.read(coll, oid, 0, u64::MAX).is_ok() && store.omap_range(coll, oid, None, usize::MAX).is_ok()
+    !is_malformed(store, coll, oid)
+        && store.read(coll, oid, 0, u64::MAX).is_ok()
+        && store.omap_range(coll, oid, None, usize::MAX).is_ok()
 }
 
 /// The first unreadable object of each PG.
-fn unreadable(store: &dyn ObjectRead) -> Vec<(SpgId, GHObject)> {
+pub(crate) fn unreadable(store: &dyn ObjectRead) -> Vec<(SpgId, GHObject)> {
     let first = |coll: Coll| {
         let Coll::Pg(id) = coll else { return None };
         let (all, _) = store.list(coll, &GHObject::min(), usize::MAX).expect("the model lists its objects");

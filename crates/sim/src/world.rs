@@ -227,9 +227,14 @@ impl World {
         self.corrupt_in(host, &|coll, _| if followed.contains(&coll) { Damage::Any } else { Damage::Unreadable });
     }
 
-    /// Shortens a random object on a host's model store, also in PGs that it leads.
-    pub fn truncate_object(&mut self, host: HostId) {
-        self.corrupt_in(host, &|_, _| Damage::Truncated);
+    /// Shortens a random object on a host's model store or breaks its snapset, also in PGs that it leads.
+    pub fn damage_size_or_snapset(&mut self, host: HostId) {
+        self.corrupt_in(host, &|_, _| Damage::Flawed);
+    }
+
+    pub(crate) fn damage_block(&mut self, host: HostId, coll: Coll, oid: &types::GHObject, off: u64) {
+        self.note_of(host, &format!("{oid} has a bad block at {off}"));
+        self.hosts[host].disk.damage_block(coll, oid, off);
     }
 
     pub(crate) fn corrupt_in(&mut self, host: HostId, allowed: Allowed) {

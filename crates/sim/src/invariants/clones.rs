@@ -79,6 +79,9 @@ fn check(world: &World, host: HostId, id: SpgId, index: &Index) -> Sums {
     let (mut there, mut known) = (Index::new(), Index::new());
     for oid in all.iter().filter(|o| !o.is_pgmeta()) {
         let attr = |name: &[u8]| store.attr(coll, oid, name).expect(READS);
+        if world.disk(host).is_corrupt(coll, oid) && crate::corruption::is_malformed(store, coll, oid) {
+            continue;
+        }
         let info = attr(b"_").and_then(|raw| denc::from_bytes::<ObjectInfo>(raw).ok());
         let info = info.unwrap_or_else(|| panic!("pg {id} on {at}: {oid} has no object info"));
         sums.objects += 1;

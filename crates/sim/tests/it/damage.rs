@@ -145,7 +145,7 @@ fn corrupt_data_is_repaired_and_never_returned_to_clients() {
 }
 
 #[test]
-fn short_copies_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub() {
+fn short_copies_and_bad_snapsets_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub() {
     let mut plan = Plan { clients: 2, model_disks: true, ..Plan::default() };
     (plan.mix.balanced, plan.mix.objects) = (0, 60);
     let mut c = Cluster::new(1, &plan);
@@ -154,7 +154,7 @@ fn short_copies_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub
     c.load(true);
     c.run(10);
     c.settle();
-    (0..100).for_each(|_| c.world.truncate_object(c.osds[0]));
+    (0..100).for_each(|_| c.world.damage_size_or_snapset(c.osds[0]));
     for osd in [1, 2] {
         c.kill_osd(osd);
         c.run(10);

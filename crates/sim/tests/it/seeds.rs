@@ -18,6 +18,13 @@ fn long_scenarios_break_no_rule() {
 }
 
 #[test]
+fn a_salvage_keeps_every_block_that_some_copy_can_read() {
+    for seed in [1, 2, 3, 4] {
+        sim::bad_blocks::run(seed, sim::Trace::default(), &mut |_| {});
+    }
+}
+
+#[test]
 fn a_seed_that_nobody_has_seen_breaks_no_rule() {
     let seed = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |t| t.as_nanos() as u64 >> 10);
     println!("again: cargo xtask sim --seed {seed}");
