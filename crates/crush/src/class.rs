@@ -20,6 +20,9 @@ impl CrushMap {
         if osd < 0 {
             return Err(CrushError::NotADevice(self.item_name(osd).unwrap_or_default().to_owned()));
         }
+        if !self.item_exists(osd) {
+            self.set_item_name(osd, &format!("osd.{osd}"))?;
+        }
         match self.item_class(osd) {
             Some(has) if has == class => return Ok(false),
             Some(has) => {
@@ -29,9 +32,6 @@ impl CrushMap {
         }
         if !crate::edit::is_valid_name(class) {
             return Err(CrushError::InvalidName(class.to_owned()));
-        }
-        if !self.item_exists(osd) {
-            self.set_item_name(osd, &format!("osd.{osd}"))?;
         }
         let class = self.class_id_or_new(class);
         self.item_class.insert(osd, class);
@@ -55,8 +55,7 @@ impl CrushMap {
     }
 
     /// Adds a class without devices (`osd crush class create`).
-    /// Removes a class from all devices, together with its shadows (`osd crush class rm`). The caller must check
-    /// whether a rule uses it.
+    ///
     /// # Errors
     /// If it exists or its name is invalid.
     pub fn create_class(&mut self, name: &str) -> Result<i32> {
@@ -69,8 +68,8 @@ impl CrushMap {
         Ok(self.class_id_or_new(name))
     }
 
-    /// Removes a class from all devices, and with it its shadows (`osd crush class rm`). Whether a rule uses
-    /// it is for the caller to know.
+    /// Removes a class from all devices, together with its shadows (`osd crush class rm`). The caller must check
+    /// whether a rule uses it.
     ///
     /// # Errors
     /// If there is no such class.
@@ -230,20 +229,18 @@ impl CrushMap {
     /// A shadow takes over the weight sets of what it mirrors; those of its child buckets are their sums.
     fn copy_weight_sets(&mut self, plain: i32, shadow: i32, items: &[i32], from: &[usize]) {
         let index = |id: i32| (-1 - id).cast_unsigned();
-        for args in self.choose_args.values_mut() {
-            let Some(original) = args.get(&index(plain)).filter(|a| !a.weight_set.is_empty()) else { continue };
+        for id in self.choose_args.keys().copied().collect::<Vec<_>>() {
+            let original = self.choose_args[&id].get(&index(plain));
+            let Some(original) = original.filter(|a| !a.weight_set.is_empty()) else { continue };
             let weight = |place: usize, set: &[u32], item: i32, pos: usize| match item {
                 0.. => set.get(pos).copied().unwrap_or(0),
-                child => {
-                    let below = args.get(&index(child)).and_then(|a| a.weight_set.get(place));
-                    below.map_or(0, |set| set.iter().fold(0u32, |sum, w| sum.saturating_add(*w)))
-                }
+                child => self.weights_of_bucket(id, child, place + 1)[place],
             };
             let sets = original.weight_set.iter().enumerate().map(|(place, set)| {
                 items.iter().zip(from).map(|(item, pos)| weight(place, set, *item, *pos)).collect()
             });
             let copy = ChooseArg { weight_set: sets.collect(), ids: Vec::new() };
-            args.insert(index(shadow), copy);
+            self.choose_args.entry(id).or_default().insert(index(shadow), copy);
         }
     }
 }

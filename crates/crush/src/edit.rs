@@ -85,7 +85,9 @@ impl CrushMap {
     fn new_bucket(&mut self, type_id: u16) -> Result<i32> {
         let t = &self.tunables;
         let bucket = Bucket::new(t.default_bucket_alg(), type_id, &[], &[], t.straw_calc_version)?;
-        self.insert_bucket(0, bucket)
+        let id = self.insert_bucket(0, bucket)?;
+        self.add_to_choose_args(id);
+        Ok(id)
     }
 
     /// Adds an item at a location, creating missing buckets.
@@ -94,10 +96,6 @@ impl CrushMap {
     /// If a name is invalid or already in use, a bucket of the location has another type, the item is already there or
     /// would contain itself, or nothing of the location exists.
     pub fn insert_item(&mut self, item: i32, weight: u32, name: &str, loc: &Location) -> Result<()> {
-        self.insert(item, weight, name, loc, true)
-    }
-
-    fn insert(&mut self, item: i32, weight: u32, name: &str, loc: &Location, weigh_sets: bool) -> Result<()> {
         check_name(name)?;
         check_location(loc)?;
         if u64::from(weight) > WEIGHT_MAX {
@@ -109,9 +107,12 @@ impl CrushMap {
             None => self.set_item_name(item, name)?,
         }
         self.hang(item, loc)?;
-        let held = self.adjust_weight_in_loc(item, weight, loc, item >= 0 && weigh_sets)?;
+        let held = self.adjust_weight_in_loc(item, weight, loc)?;
         if !held {
             return Err(CrushError::NoPlace);
+        }
+        if item < 0 {
+            self.sum_choose_args(item)?;
         }
         self.finalize();
         self.rebuild_shadows()
@@ -182,7 +183,7 @@ impl CrushMap {
         };
         let mut changed = false;
         if old != weight {
-            self.adjust_weight_in_loc(item, weight, loc, true)?;
+            self.adjust_weight_in_loc(item, weight, loc)?;
             self.rebuild_shadows()?;
             changed = true;
         }
@@ -209,10 +210,9 @@ impl CrushMap {
     pub fn move_bucket(&mut self, id: i32, loc: &Location) -> Result<()> {
         let (name, weight) = self.named_bucket(id)?;
         if let Some(parent) = self.parent(id) {
-            self.adjust_weight_in_bucket(id, 0, parent, true)?;
-            self.bucket_remove_item(parent, id);
+            self.take_out(id, parent)?;
         }
-        self.insert(id, weight, &name, loc, false)
+        self.insert_item(id, weight, &name, loc)
     }
 
     /// Adds a bucket at a further location (`osd crush link`).
@@ -221,7 +221,7 @@ impl CrushMap {
     /// As [`Self::insert_item`], and if it is not a bucket.
     pub fn link_bucket(&mut self, id: i32, loc: &Location) -> Result<()> {
         let (name, weight) = self.named_bucket(id)?;
-        self.insert(id, weight, &name, loc, true)
+        self.insert_item(id, weight, &name, loc)
     }
 
     fn named_bucket(&self, id: i32) -> Result<(String, u32)> {
@@ -243,7 +243,7 @@ impl CrushMap {
         }
         for (id, weight) in [(a, b_weight), (b, a_weight)] {
             if self.is_held(id) {
-                self.adjust_weight(id, weight, true)?;
+                self.reweight_item(id, weight)?;
             }
         }
         let (mut from_a, from_b) = (self.empty_bucket(a), self.empty_bucket(b));
@@ -326,7 +326,7 @@ impl CrushMap {
     }
 
     fn take_out(&mut self, item: i32, holder: i32) -> Result<()> {
-        self.adjust_weight_in_bucket(item, 0, holder, true)?;
+        self.adjust_weight_in_bucket(item, 0, holder)?;
         self.bucket_remove_item(holder, item);
         Ok(())
     }

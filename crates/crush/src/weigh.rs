@@ -26,7 +26,11 @@ impl CrushMap {
     /// # Errors
     /// If no bucket contains it, or the sums overflow.
     pub fn reweight_item(&mut self, item: i32, weight: u32) -> Result<()> {
-        self.adjust_weight(item, weight, true)
+        let holders: Vec<i32> = self.buckets().filter(|b| b.items.contains(&item)).map(|b| b.id).collect();
+        if holders.is_empty() {
+            return Err(CrushError::NoSuchId(item));
+        }
+        holders.into_iter().try_for_each(|holder| self.adjust_weight_in_bucket(item, weight, holder))
     }
 
     /// Sets the weight of all devices below a bucket (`osd crush reweight-subtree`). Returns their number.
@@ -42,7 +46,7 @@ impl CrushMap {
         for bucket in buckets {
             let devices: Vec<i32> = self.children(bucket).iter().copied().filter(|i| *i >= 0).collect();
             for device in devices {
-                self.adjust_weight_in_bucket(device, weight, bucket, true)?;
+                self.adjust_weight_in_bucket(device, weight, bucket)?;
                 changed += 1;
             }
         }
@@ -50,7 +54,7 @@ impl CrushMap {
         Ok(changed)
     }
 
-    /// Recomputes the weights of all buckets from their contents (`osd crush reweight-all`).
+    /// Recomputes the weights of all buckets from their contents, also in weight sets (`osd crush reweight-all`).
     ///
     /// # Errors
     /// If the sums overflow.
@@ -65,31 +69,18 @@ impl CrushMap {
                         self.set_weight_in(id, child, weight)?;
                     }
                 }
+                self.sum_choose_args(id)?;
             }
         }
         self.rebuild_shadows()
     }
 
-    pub(crate) fn adjust_weight(&mut self, item: i32, weight: u32, weigh_sets: bool) -> Result<()> {
-        let holders: Vec<i32> = self.buckets().filter(|b| b.items.contains(&item)).map(|b| b.id).collect();
-        if holders.is_empty() {
-            return Err(CrushError::NoSuchId(item));
-        }
-        holders.into_iter().try_for_each(|holder| self.adjust_weight_in_bucket(item, weight, holder, weigh_sets))
-    }
-
-    pub(crate) fn adjust_weight_in_loc(
-        &mut self,
-        item: i32,
-        weight: u32,
-        loc: &Location,
-        weigh_sets: bool,
-    ) -> Result<bool> {
+    pub(crate) fn adjust_weight_in_loc(&mut self, item: i32, weight: u32, loc: &Location) -> Result<bool> {
         let mut held = false;
         for name in loc.values() {
             let Some(id) = self.item_id(name) else { continue };
             if self.children(id).contains(&item) {
-                self.adjust_weight_in_bucket(item, weight, id, weigh_sets)?;
+                self.adjust_weight_in_bucket(item, weight, id)?;
                 held = true;
             }
         }
@@ -97,19 +88,11 @@ impl CrushMap {
     }
 
     /// Sets a weight in one bucket, and updates the bucket's weight everywhere, up to the roots.
-    pub(crate) fn adjust_weight_in_bucket(
-        &mut self,
-        item: i32,
-        weight: u32,
-        holder: i32,
-        weigh_sets: bool,
-    ) -> Result<()> {
+    pub(crate) fn adjust_weight_in_bucket(&mut self, item: i32, weight: u32, holder: i32) -> Result<()> {
         if u64::from(weight) > WEIGHT_MAX {
             return Err(CrushError::Weight);
         }
-        if weigh_sets {
-            self.set_choose_args_weight(holder, item, weight);
-        }
+        self.set_choose_args_weight(holder, item, weight);
         // An invalid map may contain cycles, so limit the depth to the number of buckets.
         let mut open = vec![(holder, item, weight)];
         let mut steps = 0;
@@ -122,8 +105,7 @@ impl CrushMap {
             let above = self.buckets().filter(|b| b.items.contains(&bucket)).map(|b| (b.id, bucket, sum));
             open.extend(above.collect::<Vec<_>>());
         }
-        self.sum_choose_args(holder);
-        Ok(())
+        self.sum_choose_args(holder)
     }
 
     /// Returns the bucket's new weight.
@@ -184,33 +166,6 @@ impl CrushMap {
         let Some(pos) = self.bucket(bucket).and_then(|b| b.position_of(item)) else { return };
         for arg in self.choose_args_of(bucket) {
             arg.weight_set.iter_mut().filter_map(|set| set.get_mut(pos)).for_each(|w| *w = weight);
-        }
-    }
-
-    /// The weight sets of the buckets above must remain the sums of those of the bucket.
-    fn sum_choose_args(&mut self, bucket: i32) {
-        if self.choose_args.is_empty() {
-            return;
-        }
-        let mut below = bucket;
-        for above in self.ancestors(bucket) {
-            let Some(pos) = self.bucket(above).and_then(|b| b.position_of(below)) else { return };
-            let (lower, upper) = ((-1 - below).cast_unsigned(), (-1 - above).cast_unsigned());
-            for args in self.choose_args.values_mut() {
-                let sums: Vec<u32> = match args.get(&lower) {
-                    Some(arg) => {
-                        arg.weight_set.iter().map(|s| s.iter().fold(0u32, |a, w| a.saturating_add(*w))).collect()
-                    }
-                    None => continue,
-                };
-                let Some(arg) = args.get_mut(&upper) else { continue };
-                for (set, sum) in arg.weight_set.iter_mut().zip(sums) {
-                    if let Some(slot) = set.get_mut(pos) {
-                        *slot = sum;
-                    }
-                }
-            }
-            below = above;
         }
     }
 

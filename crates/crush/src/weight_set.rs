@@ -26,6 +26,13 @@ impl CrushMap {
         true
     }
 
+    /// Adds a new bucket to all weight sets, with its usual weights.
+    pub(crate) fn add_to_choose_args(&mut self, bucket: i32) {
+        for id in self.choose_args.keys().copied().collect::<Vec<_>>() {
+            self.weight_set_of(id, bucket, self.choose_args_positions(id).unwrap_or(1));
+        }
+    }
+
     pub fn remove_choose_args(&mut self, id: i64) {
         self.choose_args.remove(&id);
     }
@@ -56,27 +63,51 @@ impl CrushMap {
                 if steps > self.buckets.len() * self.buckets.len() {
                     return Err(CrushError::Loop(self.item_name(holder).unwrap_or_default().to_owned()));
                 }
-                let sums = self.set_weights_in(id, holder, item, &weights);
-                open.push((holder, sums));
+                self.set_weights_in(id, holder, item, &weights);
+                open.push((holder, self.weights_of_bucket(id, holder, weights.len())));
             }
         }
         Ok(found)
     }
 
-    /// Returns the bucket's own weights in the set.
-    fn set_weights_in(&mut self, id: i64, bucket: i32, item: i32, weights: &[u32]) -> Vec<u32> {
-        let Some(b) = self.bucket(bucket) else { return weights.to_vec() };
-        let (own, pos) = (b.item_weights(), b.position_of(item));
-        let args = self.choose_args.entry(id).or_default();
-        let arg = args.entry((-1 - bucket).cast_unsigned()).or_default();
-        if arg.weight_set.is_empty() {
-            arg.weight_set = vec![own; weights.len()];
+    /// Gives a bucket the weight of its contents in all weight sets, wherever it is, and updates the sums above.
+    pub(crate) fn sum_choose_args(&mut self, bucket: i32) -> Result<(), CrushError> {
+        for id in self.choose_args.keys().copied().collect::<Vec<_>>() {
+            let sums = self.weights_of_bucket(id, bucket, self.choose_args_positions(id).unwrap_or(1));
+            self.reweight_choose_args(id, bucket, &sums)?;
         }
-        for (set, weight) in arg.weight_set.iter_mut().zip(weights) {
-            if let Some(slot) = pos.and_then(|pos| set.get_mut(pos)) {
+        Ok(())
+    }
+
+    /// What a bucket's contents weigh in a weight set, for each position. A bucket that the set lacks chooses by the
+    /// usual weights.
+    pub(crate) fn weights_of_bucket(&self, id: i64, bucket: i32, positions: usize) -> Vec<u32> {
+        let arg = self.choose_args.get(&id).and_then(|args| args.get(&(-1 - bucket).cast_unsigned()));
+        let sets = arg.map_or(&[][..], |arg| &arg.weight_set);
+        let at = |position: usize| match sets.get(position).or(sets.last()) {
+            Some(set) => set.iter().fold(0u32, |sum, w| sum.saturating_add(*w)),
+            None => self.bucket(bucket).map_or(0, |b| b.weight),
+        };
+        (0..positions).map(at).collect()
+    }
+
+    fn set_weights_in(&mut self, id: i64, bucket: i32, item: i32, weights: &[u32]) {
+        let Some(pos) = self.bucket(bucket).and_then(|b| b.position_of(item)) else { return };
+        for (set, weight) in self.weight_set_of(id, bucket, weights.len()).iter_mut().zip(weights) {
+            if let Some(slot) = set.get_mut(pos) {
                 *slot = *weight;
             }
         }
-        arg.weight_set.iter().map(|set| set.iter().fold(0u32, |sum, w| sum.saturating_add(*w))).collect()
+    }
+
+    /// A bucket's part of a weight set, which is created if it is missing. Empty unless the bucket is straw2.
+    fn weight_set_of(&mut self, id: i64, bucket: i32, positions: usize) -> &mut [Vec<u32>] {
+        let Some(b) = self.bucket(bucket).filter(|b| b.alg() == BucketAlg::Straw2) else { return &mut [] };
+        let usual = b.item_weights();
+        let arg = self.choose_args.entry(id).or_default().entry((-1 - bucket).cast_unsigned()).or_default();
+        if arg.weight_set.is_empty() {
+            arg.weight_set = vec![usual; positions];
+        }
+        &mut arg.weight_set
     }
 }

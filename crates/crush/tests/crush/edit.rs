@@ -2,11 +2,11 @@
 
 use crush::{CrushError, CrushMap, Location, Mode, RuleKind, weight_from_float};
 
-fn loc(pairs: &[(&str, &str)]) -> Location {
+pub fn loc(pairs: &[(&str, &str)]) -> Location {
     pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
 }
 
-fn cluster() -> CrushMap {
+pub fn cluster() -> CrushMap {
     let mut map = CrushMap::new_cluster(1).expect("hosts exist");
     for osd in 0..4 {
         let host = format!("h{}", osd / 2);
@@ -17,7 +17,7 @@ fn cluster() -> CrushMap {
     map
 }
 
-fn id(map: &CrushMap, name: &str) -> i32 {
+pub fn id(map: &CrushMap, name: &str) -> i32 {
     map.item_id(name).unwrap_or_else(|| panic!("no item {name}"))
 }
 
@@ -26,7 +26,7 @@ fn weight(map: &CrushMap, name: &str) -> u32 {
 }
 
 /// Every bucket weighs what it holds, and every shadow mirrors its bucket.
-fn check(map: &CrushMap) {
+pub fn check(map: &CrushMap) {
     map.validate().expect("valid");
     for b in map.buckets() {
         assert_eq!(b.weight, b.item_weights().iter().sum::<u32>(), "{:?}", map.item_name(b.id));
@@ -180,4 +180,12 @@ fn an_item_in_two_places_is_weighed_in_the_one_that_is_named_and_its_shadows_fol
     assert_eq!((shadow(&map, "h0~ssd"), shadow(&map, "h1~ssd")), (0x3_0000, 0x1_0000));
     assert!(map.update_item(0, 0x1_0000, "osd.0", &h0).expect("there"));
     assert_eq!(shadow(&map, "default~ssd"), 0x2_0000);
+}
+
+#[test]
+fn setting_its_class_again_names_an_unlinked_device() {
+    let mut map = cluster();
+    map.remove_item(0, true).unwrap();
+    assert!(!map.set_device_class(0, "hdd").unwrap());
+    assert_eq!(map.item_name(0), Some("osd.0"));
 }

@@ -8,3 +8,4 @@ mod mapping;
 mod support;
 mod text;
 mod trial;
+mod weight_sets;
