@@ -111,24 +111,35 @@ pub fn in_(c: &mut Cmd) -> CmdResult {
 
 pub fn down(c: &mut Cmd) -> CmdResult {
     let dead = c.args.flag("definitely_dead");
-    let stop = c.args.prefix() == "osd stop";
-    let osds = wanted(c, |map, osd| map.is_up(osd))?;
+    let osds = wanted(c, |map, osd| dead || map.is_up(osd))?;
     each(c, osds, |c, osd| {
         let (now, base) = (c.cx.now.wall, c.mon.state.osdmap.clone());
         let map = c.mon.map();
+        // Also if it is down already: its PGs may still be waiting for its leases to end.
+        if dead {
+            map.inc.xinfo_mut(&base, osd).dead_epoch = base.epoch + 1;
+        }
         if !map.is_up(osd) {
             return format!("osd.{osd} is already down. ");
         }
         map.mark_down(now, osd);
-        if stop {
-            map.set_state(osd, state::STOP, true);
+        format!("marked down osd.{osd}. ")
+    })
+}
+
+pub fn stop(c: &mut Cmd) -> CmdResult {
+    let osds = wanted(c, |map, osd| map.state(osd) & state::STOP == 0)?;
+    each(c, osds, |c, osd| {
+        let (now, map) = (c.cx.now.wall, c.mon.map());
+        if map.state(osd) & state::STOP != 0 {
+            return format!("osd.{osd} is already stopped. ");
+        }
+        map.set_state(osd, state::STOP, true);
+        if !map.is_up(osd) {
             return format!("stop down osd.{osd}. ");
         }
-        if dead {
-            map.inc.xinfo_mut(&base, osd).dead_epoch = base.epoch;
-            return format!("marked down and dead osd.{osd}. ");
-        }
-        format!("marked down osd.{osd}. ")
+        map.mark_down(now, osd);
+        format!("stop osd.{osd}. ")
     })
 }
 

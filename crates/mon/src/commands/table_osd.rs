@@ -85,7 +85,7 @@ pub const COMMANDS: &[Row] = &[
     cmd("osd down name=ids,type=CephString,n=N name=definitely_dead,type=CephBool,req=false",
         "mark OSDs down", "osd", "rw", osd_change::down),
     cmd("osd stop name=ids,type=CephString,n=N",
-        "stop OSDs and mark them down", "osd", "rw", osd_change::down),
+        "stop OSDs and mark them down", "osd", "rw", osd_change::stop),
     cmd("osd out name=ids,type=CephString,n=N",
         "mark OSDs out; any or all for every one", "osd", "rw", osd_change::out),
     cmd("osd in name=ids,type=CephString,n=N",

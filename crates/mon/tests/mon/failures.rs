@@ -196,6 +196,27 @@ fn an_osd_that_is_refused_to_others_and_still_connected_may_answer_clients() {
 }
 
 #[test]
+fn an_operator_can_declare_an_osd_dead_whether_it_is_up_or_down() {
+    let mut c = Cluster::with_osds(2);
+    let is_dead = |c: &Cluster, osd| c.mon.osdmap().xinfo(osd).dead_epoch > c.mon.osdmap().info(osd).up_from;
+    c.ok(r#"{"prefix": "osd down", "ids": ["1"], "definitely_dead": true}"#);
+    c.ok(r#"{"prefix": "osd down", "ids": ["0"]}"#);
+    assert!(is_dead(&c, 1) && !is_dead(&c, 0));
+    c.ok(r#"{"prefix": "osd down", "ids": ["0"], "definitely_dead": true}"#);
+    assert!(is_dead(&c, 0));
+}
+
+#[test]
+fn an_osd_can_be_stopped_whether_it_is_up_or_down() {
+    let mut c = Cluster::with_osds(2);
+    c.ok(r#"{"prefix": "osd down", "ids": ["0"]}"#);
+    let stop = r#"{"prefix": "osd stop", "ids": ["0", "1"]}"#;
+    assert_eq!(c.run(stop).1, "stop down osd.0. stop osd.1. ");
+    assert_eq!(c.run(stop).1, "osd.0 is already stopped. osd.1 is already stopped. ");
+    assert!(!up(&mut c, 1));
+}
+
+#[test]
 fn an_osd_that_has_not_connected_to_a_new_leader_may_answer_clients() {
     let mut c = cluster(4, &[]).0.restart();
     let reporter = c.connect(EntityName::osd(2), "osd.2", addr(7008, 9));
