@@ -159,6 +159,8 @@ impl PgCopy {
     /// missing if the store does not have it at its newest version (Ceph: `read_log_and_missing`, with
     /// `debug_verify_stored_missing`). All three change in one transaction, so a difference is a bug or a disk error.
     /// It is corrected, because a write to an object that is not there would make matters worse.
+    ///
+    /// The opposite is no error: a bad copy counts as missing although it has the right version.
     fn verify_missing(&mut self, env: &mut Env) -> Result<(), LoadError> {
         let mut seen = BTreeSet::new();
         let mut wrong = Vec::new();
@@ -169,21 +171,14 @@ impl PgCopy {
             }
             let stored = self.stored_version(env.store, &e.soid)?;
             let is_here = if e.is_delete() { stored.is_none() } else { stored.is_some_and(|v| v >= e.version) };
-            // An object that is needed at another version waits for an older write to be restored.
-            let is_missing = self.missing.get(&e.soid).is_some_and(|item| item.need == e.version);
-            if is_here == is_missing && (is_missing || !self.missing.contains(&e.soid)) {
+            if !is_here && !self.missing.contains(&e.soid) {
                 wrong.push((e.soid.clone(), e.version, stored.unwrap_or_default(), e.is_delete()));
             }
         }
         for (soid, version, have, is_delete) in wrong {
-            let is = if self.missing.contains(&soid) { "is not missing" } else { "is missing" };
-            let text = format!("{} {soid} {is} at {version}, unlike the stored missing set says", self.id.pgid);
+            let text = format!("{} {soid} is missing at {version}, unlike the stored missing set says", self.id.pgid);
             env.cluster_log(Level::Error, text);
-            if self.missing.contains(&soid) {
-                self.missing.remove(&soid);
-            } else {
-                self.missing.add(&soid, version, have, is_delete);
-            }
+            self.missing.add(&soid, version, have, is_delete);
         }
         Ok(())
     }
