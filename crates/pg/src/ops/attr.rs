@@ -122,10 +122,13 @@ fn holds(cmp_op: u8, order: Ordering) -> Option<bool> {
     })
 }
 
-/// Like C's `strtoull`: the leading digits, 0 if there are none, saturating.
+/// Like C's `strtoull`: the leading digits, 0 if there are none. Large numbers saturate, and negative ones wrap around.
 fn leading_number(text: &[u8]) -> u64 {
-    let digits = text.trim_ascii_start();
-    let digits = digits.strip_prefix(b"+").unwrap_or(digits);
-    let digits = digits.iter().take_while(|b| b.is_ascii_digit());
-    digits.fold(0_u64, |n, b| n.saturating_mul(10).saturating_add(u64::from(b - b'0')))
+    let (is_negative, digits) = match text.trim_ascii_start() {
+        [b'-', rest @ ..] => (true, rest),
+        [b'+', rest @ ..] | rest => (false, rest),
+    };
+    let mut digits = digits.iter().take_while(|b| b.is_ascii_digit());
+    let number = digits.try_fold(0_u64, |n, b| n.checked_mul(10)?.checked_add(u64::from(b - b'0')));
+    number.map_or(u64::MAX, |n| if is_negative { n.wrapping_neg() } else { n })
 }

@@ -308,11 +308,12 @@ impl<'a, 'e> Exec<'a, 'e> {
                 out.outdata = self.tmap_get()?;
                 Ok(Some(0))
             }
-            _ => self.run_write_op(osd_op, out).map(Some),
+            (op::ZERO, OpArgs::Extent { offset, length, .. }) => self.zero(offset, length, &mut out.op.op),
+            _ => self.run_write_op(osd_op).map(Some),
         }
     }
 
-    fn run_write_op(&mut self, osd_op: &OsdOp, out: &mut OpResult) -> Step<i32> {
+    fn run_write_op(&mut self, osd_op: &OsdOp) -> Step<i32> {
         let (input, flags) = (&osd_op.indata, osd_op.flags);
         match (osd_op.op, without_old_truncate(osd_op.args)) {
             (op::WRITE, OpArgs::Extent { offset, length, truncate_size, truncate_seq }) => {
@@ -331,7 +332,6 @@ impl<'a, 'e> Exec<'a, 'e> {
             (op::WRITESAME, OpArgs::WriteSame { offset, length, data_length }) => {
                 self.write_same(offset, length, data_length, input, flags)
             }
-            (op::ZERO, OpArgs::Extent { offset, length, .. }) => self.zero(offset, length, &mut out.op.op),
             (op::TRUNCATE, OpArgs::Extent { offset, truncate_seq, .. }) => self.truncate(offset, offset, truncate_seq),
             (op::TRIMTRUNC, OpArgs::Extent { truncate_size, truncate_seq, .. }) => {
                 self.truncate(truncate_size, truncate_size, truncate_seq)

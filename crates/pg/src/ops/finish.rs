@@ -223,7 +223,8 @@ impl Exec<'_, '_> {
         let oi = &mut self.obs.oi;
         if let Some(copied) = &self.copied {
             oi.user_version = copied.user_version;
-        } else if self.user_modify {
+        }
+        if self.user_modify {
             let next = self.env.last_user_version.max(oi.user_version) + 1;
             oi.user_version = next.max(version.version);
         }

@@ -126,19 +126,20 @@ impl Exec<'_, '_> {
         self.write(offset, data.freeze(), 0, 0, flags)
     }
 
-    /// `code` is the op code in the reply; it changes if the op is carried out as a truncation.
-    pub fn zero(&mut self, offset: u64, length: u64, code: &mut u16) -> Step {
+    /// `code` is the op code in the reply; it changes if the op is carried out as a truncation. Beyond the object's end,
+    /// the op is skipped and has no result of its own.
+    pub fn zero(&mut self, offset: u64, length: u64, code: &mut u16) -> Step<Option<i32>> {
         let (max, size) = (self.env.cfg.max_object_size, self.obs.oi.size);
         let in_bounds = offset < max && (1..=max).contains(&length);
         if self.obs.exists && in_bounds && offset + length >= size {
             // Truncate rather than delete, even at offset 0: the object keeps its attributes.
             if offset >= size {
-                return Ok(());
+                return Ok(None);
             }
             // The range counts, although only its start is used: beyond the largest object, Ceph refuses the truncation too.
             self.check_range(offset, length)?;
             *code = op::TRUNCATE;
-            return self.truncate(offset, 0, 0);
+            return self.truncate(offset, 0, 0).map(|()| Some(0));
         }
         self.check_range(offset, length)?;
         // Clients from release 18 on send a length of 0, which crashes OSDs of release 16.
@@ -149,7 +150,7 @@ impl Exec<'_, '_> {
             self.stats.num_wr += 1;
             self.obs.oi.clear_data_digest();
         }
-        Ok(())
+        Ok(Some(0))
     }
 
     /// Truncating an object that does not exist succeeds and does not create it.

@@ -202,3 +202,26 @@ fn an_object_created_and_deleted_by_one_vector_never_existed() {
     assert_eq!(r.size("o"), Err(ENOENT));
     assert_eq!(r.stats.num_objects, 0);
 }
+
+/// Whether the attribute `n` is this number.
+fn is_number(value: u64) -> OsdOp {
+    use types::osd_op::cmpxattr::{EQ, MODE_U64};
+    let args = OpArgs::Xattr { name_len: 1, value_len: 8, cmp_op: EQ, cmp_mode: MODE_U64 };
+    OsdOp::new(op::CMPXATTR, args, [&b"n"[..], &value.to_le_bytes()].concat())
+}
+
+#[test]
+fn attributes_are_compared_as_strtoull_reads_them() {
+    let mut r = Rig::new();
+    for (text, value) in [(" +7x", 7), ("x", 0), ("-2", u64::MAX - 1), ("-99999999999999999999", u64::MAX)] {
+        assert_eq!(r.run("o", vec![xattr(op::SETXATTR, "n", text.as_bytes())]), 0);
+        assert_eq!(r.run("o", vec![is_number(value)]), 1, "{text}");
+    }
+}
+
+#[test]
+fn zeroing_beyond_the_end_keeps_the_result_of_the_op_before() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("x")]), 0);
+    assert_eq!(r.run("o", vec![is_number(0), OsdOp::extent(op::ZERO, 5, 5, "")]), 1);
+}

@@ -38,6 +38,14 @@ fn a_copy_equals_its_source() {
 }
 
 #[test]
+fn a_copy_that_the_same_request_changes_gets_a_new_version() {
+    let mut r = Rig::new();
+    let source = r.reply("src", vec![write_full("x")]).expect("done").user_version;
+    let copy = r.reply("dst", vec![copy_from("src", 0), append("y")]).expect("done").user_version;
+    assert_eq!((copy, r.data("dst")), (source + 1, "xy".into()));
+}
+
+#[test]
 fn copying_a_missing_object_itself_or_another_version_fails() {
     let mut r = Rig::new();
     assert_eq!(r.run("src", vec![write_full("x")]), 0);
