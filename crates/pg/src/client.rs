@@ -734,6 +734,7 @@ impl PgCopy {
                 scrub: primary.map(|p| &p.scrub),
             },
             removed_snaps: self.map.removed_snaps_queue.get(&self.id.pgid.pool),
+            purged_snaps: &self.recently_purged,
             last_epoch_marked_full: self.info.history.last_epoch_marked_full,
             failsafe_full: env.failsafe_full,
             next_version,

@@ -21,6 +21,9 @@ use super::{Blocked, OpEnv};
 use crate::injected_bugs::{self, Bug};
 use crate::object::{ObjectContext, ObjectState};
 
+/// How the names of images' data objects begin, in formats 2 and 1.
+const IMAGE_DATA_PREFIXES: [&[u8]; 2] = [b"rbd_data.", b"rb."];
+
 /// The object that holds the requested state.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found {
@@ -38,13 +41,37 @@ pub(super) fn find(env: &OpEnv, head: &HObject, snapset: &SnapSet, snap: SnapId,
         false => snapset.clones.iter().find(|c| **c >= snap),
     };
     let Some(clone) = clone else { return Ok(Found::Nothing) };
-    let soid = head.with_snap(*clone);
-    if env.availability.is_missing(&soid) {
-        return Err(Stop::Blocked(Blocked::Missing(soid)));
-    }
+    let soid = available(env, head.with_snap(*clone))?;
     let holds = snapset.clone_snaps.get(clone).is_some_and(|snaps| snaps.contains(&snap));
     let removed = env.removed_snaps.is_some_and(|r| r.contains(snap));
     Ok(if map_to_clone || holds && !removed { Found::Object(soid) } else { Found::Nothing })
+}
+
+/// Like [`find`], but unlike in Ceph, a removed snapshot of an image shows the next state that still exists.
+///
+/// librbd 16 copies an image by listing each object's clones and reading them at their newest snapshots, even removed
+/// ones. It takes ENOENT for a hole, and of later states it copies only what has changed. So a deep copy or migration
+/// would silently lose data of the image and its other snapshots. The next state has all the data that they need.
+pub(super) fn find_for_read(
+    env: &OpEnv,
+    head: &HObject,
+    snapset: &SnapSet,
+    snap: SnapId,
+    map_to_clone: bool,
+) -> Step<Found> {
+    let is_removed = env.removed_snaps.is_some_and(|r| r.contains(snap)) || env.purged_snaps.contains(snap);
+    let is_image = IMAGE_DATA_PREFIXES.iter().any(|prefix| head.oid.as_bytes().starts_with(prefix));
+    if !is_removed || !is_image || map_to_clone {
+        return find(env, head, snapset, snap, map_to_clone);
+    }
+    match snapset.clones.iter().find(|c| **c >= snap) {
+        Some(clone) => available(env, head.with_snap(*clone)).map(Found::Object),
+        None => Ok(Found::Object(head.clone())),
+    }
+}
+
+fn available(env: &OpEnv, clone: HObject) -> Step<HObject> {
+    if env.availability.is_missing(&clone) { Err(Stop::Blocked(Blocked::Missing(clone))) } else { Ok(clone) }
 }
 
 impl Exec<'_, '_> {

@@ -66,6 +66,8 @@ pub struct OpEnv<'a> {
     pub availability: &'a dyn Availability,
     /// Snapshots that are being removed from the pool.
     pub removed_snaps: Option<&'a IntervalSet>,
+    /// Removed snapshots that all PGs have recently finished trimming.
+    pub purged_snaps: &'a IntervalSet,
     /// `pg_history_t::last_epoch_marked_full`.
     pub last_epoch_marked_full: Epoch,
     /// The disk is so full that nothing more may be written.

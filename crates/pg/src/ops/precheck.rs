@@ -8,7 +8,7 @@ use types::errno::{EINVAL, EIO, EMSGSIZE, ENAMETOOLONG, ENFILE, ENOENT, EOLDSNAP
 use types::{HObject, SNAP_DIR, SNAP_HEAD, SnapContext, object_flag, op, osd_flag};
 
 use super::access::Access;
-use super::clone::{Found, find};
+use super::clone::{Found, find_for_read};
 use super::exec::{Exec, Stop};
 use super::{Blocked, Executed, Loss, OpEnv, Volume, copy};
 use crate::object::ObjectContext;
@@ -84,7 +84,7 @@ fn run_on_object(env: &mut OpEnv, msg: &MOSDOp, access: Access, head: &HObject) 
     if msg.hobj.snap != SNAP_HEAD && msg.hobj.snap != SNAP_DIR {
         let map_to_clone = msg.has_flag(osd_flag::MAP_SNAP_CLONE);
         let found = match context.obs.exists {
-            true => find(env, head, &snapset, msg.hobj.snap, map_to_clone)?,
+            true => find_for_read(env, head, &snapset, msg.hobj.snap, map_to_clone)?,
             false => Found::Nothing,
         };
         let Found::Object(soid) = found else { return not_found(env, msg) };

@@ -58,6 +58,7 @@ struct Rig {
     /// The transaction of the last write.
     last_txn: os::Transaction,
     removed_snaps: types::IntervalSet,
+    purged_snaps: types::IntervalSet,
     /// Fields of the next message.
     msg: MOSDOp,
 }
@@ -101,6 +102,7 @@ impl Rig {
             sent: Vec::new(),
             bulk_reads: Vec::new(),
             removed_snaps: types::IntervalSet::new(),
+            purged_snaps: types::IntervalSet::new(),
             last_txn: os::Transaction::default(),
             msg,
         }
@@ -162,6 +164,7 @@ impl Rig {
             watches: &mut self.watches,
             availability: &AllAvailable,
             removed_snaps: Some(&self.removed_snaps),
+            purged_snaps: &self.purged_snaps,
             last_epoch_marked_full: 0,
             failsafe_full: false,
             next_version: EVersion::new(10, self.last_update.version + 1),

@@ -200,6 +200,24 @@ fn a_clone_is_deleted_with_its_last_snapshot() {
 }
 
 #[test]
+fn a_removed_snapshot_of_an_image_shows_the_next_state_that_exists() {
+    let (mut r, image) = (Rig::new(), "rbd_data.1.0");
+    for (snaps, text) in [(&[1][..], "a"), (&[3, 2, 1], "b"), (&[4, 3, 2, 1], "c")] {
+        r.snaps(snaps[0], snaps);
+        assert_eq!([image, "other"].map(|oid| r.run(oid, vec![append(text)])), [0, 0]);
+    }
+    let shown = |r: &mut Rig, oid| [1, 2, 3, 4].map(|snap| r.at(snap, |r| r.size(oid)).ok());
+    r.removed_snaps = [(3, 2)].into_iter().collect();
+    assert_eq!(shown(&mut r, "other"), [None, Some(1), None, None]);
+    assert_eq!(shown(&mut r, image), [None, Some(1), Some(1), Some(2)]);
+    r.trim(image, 3, 3);
+    r.trim(image, 4, 4);
+    assert_eq!(shown(&mut r, image), [None, Some(1), Some(1), Some(3)]);
+    r.purged_snaps = std::mem::take(&mut r.removed_snaps);
+    assert_eq!(shown(&mut r, image), [None, Some(1), Some(1), Some(3)]);
+}
+
+#[test]
 fn trimming_a_clone_reduces_the_overlap_of_the_next_older_one() {
     let mut r = family();
     let overlap = |r: &Rig, clone| r.snapset("o").clone_overlap[&clone].iter().collect::<Vec<_>>();
