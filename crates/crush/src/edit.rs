@@ -251,6 +251,9 @@ impl CrushMap {
         from_a.sort_unstable_by_key(|(item, _)| *item);
         from_b.into_iter().try_for_each(|(item, weight)| self.bucket_add_item(a, item, weight))?;
         from_a.into_iter().try_for_each(|(item, weight)| self.bucket_add_item(b, item, weight))?;
+        for child in [self.children(a), self.children(b)].concat().into_iter().filter(|item| *item < 0) {
+            self.sum_choose_args(child)?;
+        }
         self.item_names.insert(a, b_name);
         self.item_names.insert(b, a_name);
         self.rebuild_shadows()

@@ -58,6 +58,14 @@ fn a_host_in_two_places_has_its_weight_in_both() {
 }
 
 #[test]
+fn hosts_keep_their_weights_when_their_roots_are_swapped() {
+    let mut map = balanced();
+    let other = map.add_bucket("other", "root").unwrap();
+    map.swap_buckets(other, id(&map, "default")).unwrap();
+    assert_eq!(weights(&map, "default"), [4, 2]);
+}
+
+#[test]
 fn reweight_all_corrects_the_sums() {
     let mut map = balanced();
     map.reweight_choose_args(SET, id(&map, "h0"), &[0]).unwrap();
