@@ -91,6 +91,7 @@ impl PgCopy {
         child.log = log;
         child.missing = self.missing.split_off(belongs);
         child.past = self.past.clone();
+        child.recently_purged = self.recently_purged.clone();
         child.info.last_complete = child.complete_to();
         if child.ua.acting_primary != self.ua.acting_primary {
             child.info.history.same_primary_since = self.map.epoch;
