@@ -17,6 +17,6 @@ mod wire;
 pub use coll::Coll;
 pub use compression::{Algorithm, Compression, CompressionMode, PoolCompression};
 pub use memstore::{ApplyError, MemStore};
-pub use read::{CompressedSpace, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs};
+pub use read::{BLOCK, CompressedSpace, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs, blocks_touched};
 pub use read_through::ReadThrough;
 pub use transaction::{OBJECT_SIZE_MAX, Transaction, TxOp};

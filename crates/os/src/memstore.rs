@@ -12,11 +12,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use denc::ByteStr;
 use sorted::SortedMap;
-use types::{GHObject, PgId, PoolId, SpgId};
+use types::{GHObject, IntervalSet, PgId, PoolId, SpgId};
 
 use crate::{Coll, OBJECT_SIZE_MAX, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs, Transaction, TxOp};
 
-const PAGE: u64 = 4096;
+const PAGE: u64 = crate::BLOCK;
 
 /// Why a transaction was refused. That is always a bug in the core or the peer that sent it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -455,6 +455,27 @@ impl ObjectRead for MemStore {
 
     fn extents(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Vec<(u64, u64)>, ReadError> {
         Ok(self.object(coll, oid).map(|o| o.extents(off, len)).unwrap_or_default())
+    }
+
+    /// Finds all equal pages. A real store knows only those that were cloned.
+    fn shared_ranges(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        wanted: &IntervalSet,
+        others: &[GHObject],
+    ) -> Result<Vec<IntervalSet>, ReadError> {
+        let mut found = vec![IntervalSet::new(); others.len()];
+        let Some(object) = self.object(coll, oid) else { return Ok(found) };
+        for i in crate::blocks_touched(wanted, object.size).filter(|i| object.pages.contains_key(i)) {
+            let has_page = |other| {
+                self.object(coll, other).is_some_and(|o| i < o.size / PAGE && o.pages.get(&i) == object.pages.get(&i))
+            };
+            if let Some(first) = others.iter().position(has_page) {
+                found[first].insert(i * PAGE, PAGE);
+            }
+        }
+        Ok(found)
     }
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError> {

@@ -3,9 +3,21 @@
 use bytes::Bytes;
 use denc::ByteStr;
 use sorted::SortedMap;
-use types::{GHObject, PoolId};
+use types::{GHObject, IntervalSet, PoolId};
 
 use crate::Coll;
+
+/// The unit in which objects share data.
+pub const BLOCK: u64 = 4096;
+
+/// The numbers of the whole blocks of an object that ranges touch, in order and each once.
+pub fn blocks_touched(ranges: &IntervalSet, size: u64) -> impl Iterator<Item = u64> {
+    let mut next = 0;
+    ranges.iter().flat_map(move |(off, len)| {
+        let end = off.saturating_add(len).div_ceil(BLOCK).min(size / BLOCK);
+        std::mem::replace(&mut next, end).max(off / BLOCK)..end
+    })
+}
 
 /// Why a read failed. A missing object is not an error but `Ok(None)`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,6 +85,17 @@ pub trait ObjectRead {
 
     /// The ranges in `off..off+len` that hold data, as (offset, length).
     fn extents(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Vec<(u64, u64)>, ReadError>;
+
+    /// For each of `others`, ranges in which it is known to have the same data as `oid`, without reading any. They are
+    /// among the [`blocks_touched`] by `wanted`, and no holes. A block is given for the first object that has it; in very
+    /// large objects some may be left out.
+    fn shared_ranges(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        wanted: &IntervalSet,
+        others: &[GHObject],
+    ) -> Result<Vec<IntervalSet>, ReadError>;
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError>;
     fn attrs(&self, coll: Coll, oid: &GHObject) -> Result<Option<SortedMap<ByteStr, Bytes>>, ReadError>;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use denc::ByteStr;
 use sorted::SortedMap;
-use types::{GHObject, PoolId};
+use types::{GHObject, IntervalSet, PoolId};
 
 use crate::{Coll, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs};
 
@@ -44,6 +44,16 @@ impl<T: ReadThrough> ObjectRead for T {
 
     fn extents(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Vec<(u64, u64)>, ReadError> {
         self.below().extents(coll, oid, off, len)
+    }
+
+    fn shared_ranges(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        wanted: &IntervalSet,
+        others: &[GHObject],
+    ) -> Result<Vec<IntervalSet>, ReadError> {
+        self.below().shared_ranges(coll, oid, wanted, others)
     }
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError> {

@@ -51,6 +51,7 @@ mod ring_reads;
 mod row_map;
 mod scanned;
 mod scratch;
+mod shared_ranges;
 pub mod sim;
 mod space;
 mod stage;

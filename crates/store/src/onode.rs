@@ -20,7 +20,7 @@ use crate::chunk_map::PerChunk;
 use crate::extent::Extent;
 use crate::space::Counts;
 
-pub const BLOCK: u64 = 4096;
+pub const BLOCK: u64 = os::BLOCK;
 /// Blocks in a chunk.
 pub const CHUNK_BLOCKS: u64 = 32;
 /// Objects up to this size keep their blocks in the onode.

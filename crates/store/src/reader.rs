@@ -7,7 +7,7 @@ use bytes::Bytes;
 use denc::ByteStr;
 use os::{Coll, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Statfs};
 use sorted::SortedMap;
-use types::{GHObject, PoolId};
+use types::{GHObject, IntervalSet, PoolId};
 
 use crate::key;
 use crate::kv::Table;
@@ -96,6 +96,19 @@ impl ObjectRead for Reader {
             at = stop;
         }
         Ok(out)
+    }
+
+    fn shared_ranges(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        wanted: &IntervalSet,
+        others: &[GHObject],
+    ) -> Result<Vec<IntervalSet>, ReadError> {
+        let state = self.shared.read_state();
+        let Some(onode) = self.onode_in(&state, coll, oid)? else { return Ok(vec![IntervalSet::new(); others.len()]) };
+        let others = others.iter().map(|other| self.onode_in(&state, coll, other)).collect::<Result<Vec<_>, _>>()?;
+        self.shared.shared_ranges(&state, &onode, wanted, &others).map_err(|e| self.shared.io_error(coll, oid, 0, e))
     }
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError> {

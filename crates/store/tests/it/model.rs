@@ -1,7 +1,7 @@
 use os::{MemStore, ObjectRead, Statfs};
 use store::Store;
 use store::sim::SimDisk;
-use types::PoolId;
+use types::{GHObject, IntervalSet, PoolId};
 
 use crate::gen_txn::{Place, Rng, apply_both, contents, findings, first_txn, open, open_compressing, txn};
 
@@ -9,6 +9,22 @@ use crate::gen_txn::{Place, Rng, apply_both, contents, findings, first_txn, open
 fn stored(store: &dyn ObjectRead) -> (Vec<(PoolId, u64)>, u64) {
     let pools = store.space_by_pool().into_iter().map(|(pool, space)| (pool, space.stored));
     (pools.filter(|(_, stored)| *stored > 0).collect(), store.statfs().stored)
+}
+
+/// Checks that the ranges that objects share in the store are equal in the model, and returns their size.
+fn shared_bytes(store: &Store, model: &MemStore) -> u64 {
+    let (all, mut bytes) = (IntervalSet::from_iter([(0, u64::MAX)]), 0);
+    for coll in model.collections() {
+        let (objects, _) = model.list(coll, &GHObject::min(), usize::MAX).unwrap();
+        for (i, oid) in objects.iter().enumerate() {
+            for (ranges, other) in store.shared_ranges(coll, oid, &all, &objects[..i]).unwrap().iter().zip(&objects) {
+                let equal = model.shared_ranges(coll, oid, ranges, std::slice::from_ref(other)).unwrap();
+                assert_eq!(*ranges, equal[0], "{oid} and {other}");
+                bytes += ranges.size();
+            }
+        }
+    }
+    bytes
 }
 
 #[test]
@@ -24,6 +40,7 @@ fn compressed_data_reads_as_in_the_model_as_well() {
 }
 
 fn run(seeds: impl Iterator<Item = (u64, Place)>, open: &dyn Fn(u64, &SimDisk) -> Store) {
+    let mut shared = 0;
     for (seed, place) in seeds {
         let mut rng = Rng(seed);
         let disk = place.disk();
@@ -52,9 +69,11 @@ fn run(seeds: impl Iterator<Item = (u64, Place)>, open: &dyn Fn(u64, &SimDisk) -
             assert_eq!(stored(&store), stored(&model), "seed {seed} step {i}");
             if i % 10 == 0 {
                 assert_eq!(contents(&store).unwrap(), contents(&model).unwrap(), "seed {seed} step {i}");
+                shared += shared_bytes(&store, &model);
             }
         }
         store.close().unwrap();
         assert_eq!(findings(&disk), [], "seed {seed}");
     }
+    assert!(shared > 0);
 }

@@ -167,3 +167,24 @@ fn adjacent_blocks_that_cannot_be_read_are_one_finding() {
     let place = format!("{} at {} to {}: ", object(0), 9 * BLOCK, 64 * BLOCK);
     assert!(found.len() == 1 && found[0].0.contains(&place), "{found:?}");
 }
+
+#[test]
+fn shared_blocks_are_found_in_the_first_object_that_has_them() {
+    // With its blocks in the onode, and in chunk rows. The last block is not whole.
+    for blocks in [10, 100] {
+        let (_disk, store) = new_store();
+        change(&store, write(0, BLOCK, 1, (blocks - 1) * BLOCK + 7));
+        for n in 1..=2 {
+            change(&store, TxOp::Clone { coll: COLL, oid: object(0), dest: object(n) });
+        }
+        change(&store, write(1, 2 * BLOCK, 2, 1));
+        change(&store, write(0, 5 * BLOCK, 3, 1));
+        let found = |wanted: &[(u64, u64)]| -> Vec<Vec<(u64, u64)>> {
+            let found =
+                store.shared_ranges(COLL, &object(0), &wanted.iter().copied().collect(), &[3, 1, 2].map(object));
+            found.unwrap().iter().map(|set| set.iter().map(|(off, len)| (off / BLOCK, len / BLOCK)).collect()).collect()
+        };
+        assert_eq!(found(&[(0, u64::MAX)]), [vec![], vec![(1, 1), (3, 2), (6, blocks - 6)], vec![(2, 1)]]);
+        assert_eq!(found(&[(2 * BLOCK + 1, 1), (3 * BLOCK - 1, 2)]), [vec![], vec![(3, 1)], vec![(2, 1)]]);
+    }
+}
