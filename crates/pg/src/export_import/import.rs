@@ -8,6 +8,7 @@ use types::{EVersion, GHObject, HObject, ObjectInfo, SpgId};
 
 use super::for_each_object;
 use super::format::{FileError, Frame, Frames, Totals};
+use super::known_blocks::KnownBlocks;
 use crate::object::OI_ATTR;
 use crate::persist::{self, Dirty, Parts};
 use crate::pg::LoadError;
@@ -16,8 +17,7 @@ use crate::snap_map::SnapMap;
 /// A transaction is submitted once it has this much data or this many operations.
 const TXN_BYTES: usize = 4 << 20;
 const TXN_OPS: usize = 512;
-/// The unit in which stores share data.
-const BLOCK: usize = 4096;
+const BLOCK: usize = os::BLOCK as usize;
 /// Smaller objects share nothing, because that takes a commit for each.
 const SHARED_MIN: u64 = 16 << 10;
 
@@ -60,7 +60,8 @@ pub fn import(
         bytes: 0,
         clones: SnapMap::default(),
         at: None,
-        relative: None,
+        known: KnownBlocks::default(),
+        may_share: false,
         submit,
     };
     importer.txn.push(TxOp::MkColl { coll, bits });
@@ -103,8 +104,9 @@ struct Importer<'a, 'b> {
     clones: SnapMap,
     /// The object that the following data and omap frames belong to.
     at: Option<GHObject>,
-    /// The clone before it in its family. The file has the data of both in full.
-    relative: Option<GHObject>,
+    /// The data of its family so far, and whether it may share any.
+    known: KnownBlocks,
+    may_share: bool,
     submit: &'a mut Submit<'b>,
 }
 
@@ -115,8 +117,11 @@ impl Importer<'_, '_> {
         match frame {
             Frame::Object(o) => {
                 let oid = o.oid;
-                self.relative = self.at.take().filter(|at| at.hobj.is_same_family(&oid.hobj) && o.size >= SHARED_MIN);
-                if self.relative.is_some() {
+                let follows_clone = self.at.as_ref().is_some_and(|at| at.hobj.is_same_family(&oid.hobj));
+                self.may_share = (follows_clone || oid.hobj.is_snap()) && o.size >= SHARED_MIN;
+                if !follows_clone {
+                    self.known = KnownBlocks::default();
+                } else if self.may_share {
                     self.flush()?;
                 }
                 self.bytes += o.attrs.values().map(Bytes::len).sum::<usize>() + o.omap_header.len();
@@ -150,27 +155,23 @@ impl Importer<'_, '_> {
         Ok(true)
     }
 
-    /// Writes data, and shares the blocks that the object's relative has in the same place.
+    /// Writes data, and shares the blocks that an earlier member of the family has in the same place.
     fn write(&mut self, oid: &GHObject, off: u64, data: &Bytes) -> Result<(), ImportError> {
         let coll = self.coll;
-        let theirs = match &self.relative {
-            Some(relative) => self.store.read(coll, relative, off, data.len() as u64)?.unwrap_or_default(),
-            None => Bytes::new(),
-        };
-        // Zeros may be a hole there.
-        let is_shared = |(i, block): (usize, &[u8])| {
-            theirs.get(i * BLOCK..(i + 1) * BLOCK) == Some(block) && block.iter().any(|byte| *byte != 0)
-        };
-        let shared: Vec<bool> = data.chunks(BLOCK).enumerate().map(is_shared).collect();
+        let blocks = (off..).step_by(BLOCK).zip(data.chunks(BLOCK));
+        let sources: Vec<_> =
+            blocks.map(|(at, block)| self.may_share.then(|| self.known.note(oid.hobj.snap, at, block))?).collect();
         let mut start = 0;
-        for run in shared.chunk_by(|a, b| a == b) {
-            let end = data.len().min(start + run.len() * BLOCK);
-            let (off, len, dest) = (off + start as u64, (end - start) as u64, oid.clone());
-            self.txn.push(match self.relative.clone().filter(|_| run[0]) {
-                Some(oid) => TxOp::CloneRange { coll, oid, dest, off, len, dest_off: off },
-                None => TxOp::Write { coll, oid: dest, off, data: data.slice(start..end), fadvise: 0 },
+        for run in sources.chunk_by(|a, b| a == b) {
+            let part = data.slice(start..data.len().min(start + run.len() * BLOCK));
+            let (off, len, dest) = (off + start as u64, part.len() as u64, oid.clone());
+            start += part.len();
+            self.txn.push(match run[0].map(|snap| GHObject::from(oid.hobj.with_snap(snap))) {
+                Some(oid) if self.store.read(coll, &oid, off, len)?.is_some_and(|theirs| theirs == part) => {
+                    TxOp::CloneRange { coll, oid, dest, off, len, dest_off: off }
+                }
+                _ => TxOp::Write { coll, oid: dest, off, data: part, fadvise: 0 },
             });
-            start = end;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 mod export;
 mod format;
 mod import;
+mod known_blocks;
 #[cfg(test)]
 mod tests;
 

@@ -207,3 +207,27 @@ fn a_head_that_is_put_together_from_its_clone_and_the_file_is_as_it_was() {
     let (copy, result) = imported(&exported(&store).0, usize::MAX);
     assert!(result.is_ok() && copy == store);
 }
+
+#[test]
+fn an_import_writes_the_data_of_a_family_once_even_after_rollbacks() {
+    const SIZE: usize = 32 << 10;
+    let mut store = a_pg();
+    for (snap, fill) in [(1, 7), (2, 8), (3, 7), (SNAP_HEAD, 8)] {
+        let data = vec![fill; SIZE].into();
+        let ops = vec![TxOp::Write { coll: coll(), oid: oid("back", snap), off: 0, data, fadvise: 0 }];
+        store.apply(&Transaction { ops }).expect("a sound transaction");
+    }
+    let (file, _) = exported(&store);
+    let (copy, _) = imported(&file, usize::MAX);
+    assert!(exported(&copy).0 == file);
+    let mut written = Vec::new();
+    let mut note_writes = |txn: Transaction| {
+        written.extend(txn.ops.into_iter().filter_map(|op| match op {
+            TxOp::Write { oid, data, .. } if data.len() == SIZE => Some(oid.hobj.snap),
+            _ => None,
+        }));
+        Ok(())
+    };
+    import(&file[..], &copy, 1, Transaction::new(), &mut note_writes).expect("a sound file");
+    assert_eq!(written, [1, 2]);
+}
