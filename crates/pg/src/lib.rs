@@ -75,6 +75,7 @@ mod route;
 mod salvage;
 pub mod scrub;
 mod session;
+mod shared_blocks;
 mod snap_map;
 mod snap_recovery;
 mod snap_subsets;

@@ -15,7 +15,7 @@ use crate::primary::Primary;
 use crate::snap_subsets::{Subsets, clone_subsets, head_subsets, shared_with_head};
 
 /// Keeping this many bytes shared is worth waiting for a clone to arrive.
-const SHARED_MIN: u64 = 16 << 10;
+const SHARED_MIN: u64 = os::BLOCK;
 
 fn subsets(env: &Env, family: &SnapSet, soid: &HObject, size: u64, has: impl Fn(&HObject) -> bool) -> Option<Subsets> {
     let limit = env.cfg.recover_clone_overlap_limit;
@@ -40,14 +40,15 @@ pub(crate) fn to_send(env: &Env, mut ours: ObjectRecoveryInfo, pull: &PullOp) ->
     ours
 }
 
-/// Whether a source provides all the data that a pull has asked for. If not, it answers an earlier pull for less.
+/// Whether a source provides all the data that a pull has asked for. If not, it answers an earlier pull: for less, or
+/// with another version of the head.
 pub(crate) fn provides_all(sent: &ObjectRecoveryInfo, asked: &ObjectRecoveryInfo) -> bool {
     let mut lacking = IntervalSet::from_iter([(0, sent.size)]);
     lacking.intersection_of(&asked.copy_subset);
     lacking.subtract(&sent.copy_subset);
     let named = sent.clone_subset.iter().filter(|(clone, _)| asked.clone_subset.contains_key(clone));
     named.for_each(|(_, ranges)| lacking.subtract(ranges));
-    lacking.is_empty()
+    lacking.is_empty() && (sent.head_version.is_none() || sent.head_version == asked.head_version)
 }
 
 impl PgCopy {
@@ -73,7 +74,7 @@ impl PgCopy {
     }
 
     /// Whether we have an object, and its data can stand for that of another.
-    fn has_object(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {
+    pub(crate) fn has_object(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {
         let exists = || store.stat(self.coll(), &GHObject::from(soid.clone())).is_ok_and(|s| s.is_some());
         !self.missing.contains(soid) && exists() && !self.has_wrong_size(store, soid)
     }
@@ -105,15 +106,16 @@ impl PgCopy {
     /// Whether a pulled object can be completed with data of its family: a client may have written to the head since the
     /// pull was requested, and a clone may have turned out to be damaged.
     pub(crate) fn still_shared(&self, env: &Env, info: &ObjectRecoveryInfo) -> bool {
-        if !info.soid.is_snap() {
-            return self.has_clones(env, info) && self.has_old_copies(env, info);
-        }
-        // The size in the snapset, from which the ranges come, may be wrong.
-        if info.clone_subset.values().any(|ranges| ranges.range_end() > Some(info.size)) {
+        // This checks the ranges too, which may come from a wrong size in the snapset.
+        if !self.has_clones(env, info) || !self.has_shared_blocks(env, info) {
             return false;
+        }
+        if !info.soid.is_snap() {
+            return self.has_old_copies(env, info);
         }
         let Some(shared) = info.clone_subset.get(&info.soid.head()) else { return true };
         shared.is_subset_of(&shared_with_head(&self.family(env, &info.soid), info.soid.snap))
+            || self.is_head_unchanged(env, info, shared)
     }
 
     /// Whether we have the clones whose data a push leaves out.
@@ -138,7 +140,13 @@ impl PgCopy {
 }
 
 impl Primary {
-    /// Leaves out of a push what the receiver already has in clones.
+    /// Whether a push to an OSD can rely on this member. The head does not count, because clients may write to it meanwhile.
+    fn has_clone(&self, osd: OsdId, member: &HObject) -> bool {
+        let is_recovered = self.peers.missing.get(&osd).is_some_and(|missing| !missing.contains(member));
+        member.is_snap() && is_recovered && self.is_backfilled_at(osd, member)
+    }
+
+    /// Leaves out of a push what the receiver already has in clones, according to the snapset.
     pub(crate) fn with_clones_of(
         &self,
         env: &Env,
@@ -146,14 +154,28 @@ impl Primary {
         family: &SnapSet,
         info: ObjectRecoveryInfo,
     ) -> ObjectRecoveryInfo {
-        let Some(missing) = self.peers.missing.get(&osd) else { return info };
-        // The head does not count, because clients may write to it meanwhile.
-        let has = |clone: &HObject| clone.is_snap() && !missing.contains(clone) && self.is_backfilled_at(osd, clone);
         let is_repair = self.scrub.repairs.is_repairing(&info.soid);
-        let has = |clone: &HObject| has(clone) && (!is_repair || self.scrub.may_repair_from(&info.soid, clone, osd));
+        let has = |clone: &HObject| {
+            self.has_clone(osd, clone) && (!is_repair || self.scrub.may_repair_from(&info.soid, clone, osd))
+        };
         match subsets(env, family, &info.soid, info.size, has) {
             Some(Subsets { data, clones }) => ObjectRecoveryInfo { copy_subset: data, clone_subset: clones, ..info },
             None => info,
+        }
+    }
+
+    /// Leaves out the further [blocks](crate::shared_blocks) that the object shares with the receiver's clones.
+    pub(crate) fn leave_out_shared(
+        &self,
+        pg: &PgCopy,
+        env: &Env,
+        osd: OsdId,
+        family: &SnapSet,
+        info: &mut ObjectRecoveryInfo,
+    ) {
+        if !self.scrub.repairs.is_repairing(&info.soid) {
+            let has = |clone: &HObject| self.has_clone(osd, clone) && !self.recovery.is_settling(clone);
+            pg.leave_out_shared(env, family, info, has);
         }
     }
 
@@ -168,22 +190,35 @@ impl Primary {
             return None;
         }
         let family = pg.family(env, head);
-        let clone = head.with_snap(*family.clones.last()?);
-        let is_needed = self.missing_loc.needs(&clone).is_some_and(|item| !item.is_delete);
-        let can_push = is_needed && !self.missing_loc.is_unfound(&clone) && !self.scrub.repairs.is_repairing(&clone);
-        let one_lacks_both = self.replicas_lacking(pg, &clone).iter().any(|osd| lacking_head.contains(osd));
-        (can_push && one_lacks_both && shared_with_head(&family, clone.snap).size() >= SHARED_MIN).then_some(clone)
+        let can_go_first = |clone: &HObject| {
+            self.missing_loc.needs(clone).is_some_and(|item| !item.is_delete)
+                && !self.missing_loc.is_unfound(clone)
+                && !self.scrub.repairs.is_repairing(clone)
+                && self.replicas_lacking(pg, clone).iter().any(|osd| lacking_head.contains(osd))
+        };
+        let newest = head.with_snap(*family.clones.last()?);
+        let overlap = shared_with_head(&family, newest.snap);
+        if overlap.size() >= SHARED_MIN && can_go_first(&newest) {
+            return Some(newest);
+        }
+        // After a rollback, the rest may be in another clone.
+        let mut rest = IntervalSet::from_iter([(0, u64::MAX)]);
+        rest.subtract(&overlap);
+        let shared = pg.shared_blocks(env, (&family, head), &rest, can_go_first);
+        shared.into_iter().max_by_key(|(_, ranges)| ranges.size()).map(|(clone, _)| clone)
     }
 
-    /// Whether the backfill of an object should wait for a clone that is being sent and shares much of its data.
+    /// Whether the backfill of an object should wait for a clone that is being sent and shares data with it.
     pub(crate) fn waits_for_family(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
         if !self.backfill.in_flight().any(|o| o.is_same_family(soid)) {
             return false;
         }
         let is_in_flight = |clone: &HObject| clone.is_snap() && self.backfill.is_in_flight(clone);
         let size = env.store.stat(pg.coll(), &soid.clone().into()).ok().flatten().map_or(0, |s| s.size);
-        let shared = subsets(env, &pg.family(env, soid), soid, size, is_in_flight);
+        let (family, whole) = (pg.family(env, soid), IntervalSet::from_iter([(0, size)]));
+        let shared = subsets(env, &family, soid, size, is_in_flight);
         shared.is_some_and(|s| s.clones.values().map(IntervalSet::size).sum::<u64>() >= SHARED_MIN)
+            || !pg.shared_blocks(env, (&family, soid), &whole, is_in_flight).is_empty()
     }
 }
 
@@ -205,5 +240,15 @@ mod tests {
         assert!(!provides_all(&info((0, 10), None), &whole));
         assert!(provides_all(&part, &info((0, u64::MAX), Some((0, 0)))));
         assert!(!provides_all(&part, &whole));
+    }
+
+    #[test]
+    fn an_answer_that_relies_on_an_earlier_head_is_not_taken() {
+        let at = |version| ObjectRecoveryInfo {
+            head_version: Some(types::EVersion::new(1, version)),
+            ..info((0, 10), Some((10, 90)))
+        };
+        assert!(provides_all(&at(2), &at(2)));
+        assert!(!provides_all(&at(1), &at(2)));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use denc::ByteStr;
+use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
 use sorted::SortedMap;
 
 use crate::framed::framed;
@@ -28,10 +28,59 @@ pub struct ObjectRecoveryInfo {
     pub clone_subset: BTreeMap<HObject, IntervalSet>,
     /// The receiver has an older version and keeps the ranges that did not change.
     pub object_exist: bool,
+    // Ceph does not have the following fields. They are only encoded if one is set, and older versions skip them.
+    /// In a pull: the source may leave out blocks that the object shares with those in `clone_subset`, if its head has this
+    /// version. In the answer: its head had this version.
+    pub head_version: Option<EVersion>,
+    /// The ranges in `clone_subset` that the source has found to be shared on its disk.
+    pub shared_blocks: IntervalSet,
 }
 
-framed! { ObjectRecoveryInfo, "ObjectRecoveryInfo", 3, compat 1, min 2;
-    soid, version, size, oi, ss, copy_subset, clone_subset; 3 => object_exist;
+impl Encode for ObjectRecoveryInfo {
+    fn encode(&self, e: &mut Encoder) {
+        e.versioned(3, 1, |e| {
+            self.soid.encode(e);
+            self.version.encode(e);
+            self.size.encode(e);
+            self.oi.encode(e);
+            self.ss.encode(e);
+            self.copy_subset.encode(e);
+            self.clone_subset.encode(e);
+            self.object_exist.encode(e);
+            if self.head_version.is_some() || !self.shared_blocks.is_empty() {
+                self.head_version.encode(e);
+                self.shared_blocks.encode(e);
+            }
+        });
+    }
+}
+
+impl Decode for ObjectRecoveryInfo {
+    const MIN_SIZE: usize = 85;
+
+    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let what = "ObjectRecoveryInfo";
+        d.versioned(what, 3, |d, version| {
+            if version < 2 {
+                return Err(DecodeError::TooOld { what, version });
+            }
+            let mut info = Self {
+                soid: d.get()?,
+                version: d.get()?,
+                size: d.get()?,
+                oi: d.get()?,
+                ss: d.get()?,
+                copy_subset: d.get()?,
+                clone_subset: d.get()?,
+                object_exist: version >= 3 && d.bool()?,
+                ..Self::default()
+            };
+            if version == 3 && !d.is_empty() {
+                (info.head_version, info.shared_blocks) = (d.get()?, d.get()?);
+            }
+            Ok(info)
+        })
+    }
 }
 
 /// `ObjectRecoveryProgress`: how much of an object has been copied.

@@ -10,8 +10,6 @@
 //! Many objects that clients wait for are recovered at once. Their pieces are smaller, because source and receiver hold each
 //! piece in memory.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use denc::ByteStr;
 use messages::{MOSDPGPush, Message, ObjectRecoveryInfo, ObjectRecoveryProgress, PushOp};
@@ -167,8 +165,7 @@ impl PgCopy {
             oi,
             ss,
             copy_subset,
-            clone_subset: BTreeMap::new(),
-            object_exist: false,
+            ..ObjectRecoveryInfo::default()
         })
     }
 

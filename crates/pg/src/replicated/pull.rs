@@ -1,6 +1,8 @@
 //! Fetching objects: the primary pulls what it lacks from a copy that has it
 //! (Ceph: `ReplicatedBackend::prepare_pull`, `handle_pull_response`, `handle_pull`).
 
+use std::collections::BTreeMap;
+
 use messages::{MOSDPGPull, MOSDPGPush, ObjectRecoveryInfo, ObjectRecoveryProgress, PullOp, PushOp};
 use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgInfo, PgShard};
 
@@ -11,6 +13,7 @@ use crate::env::{Env, PgOutput};
 use crate::lost::revert_attrs;
 use crate::primary::Primary;
 use crate::replica::{Phase, Replica};
+use crate::shared_blocks::take_from;
 use crate::snap_recovery::{provides_all, to_send};
 
 /// Which of our own data a pull may use in place of the source's.
@@ -18,6 +21,8 @@ use crate::snap_recovery::{provides_all, to_send};
 pub(crate) enum Reuse {
     /// That of our clones and of our old copy.
     Anything,
+    /// The same without the head, because clients are writing to it.
+    ExceptHead,
     /// Our copy is bad, and so may be the blocks that its family shares with it: only that of clones that were just repaired.
     Repaired,
     Nothing,
@@ -46,8 +51,11 @@ impl Primary {
             ..ObjectRecoveryInfo::default()
         };
         let info = match reuse {
-            Reuse::Anything => {
-                let mut info = pg.with_local_clones(env, whole, |_| true);
+            Reuse::Anything | Reuse::ExceptHead => {
+                let may_use = |member: &HObject| member.is_snap() || reuse == Reuse::Anything;
+                let mut info = pg.with_local_clones(env, whole, may_use);
+                let source = if pg.is_acting(from) { Some(&pg.info) } else { self.peers.info.get(&from) };
+                pg.offer_relatives(env, &mut info, source.map_or(EVersion::ZERO, |info| info.last_update), may_use);
                 // Older versions would send each range in a piece of its own.
                 if self.peers.keep_old_data.contains(&from) {
                     pg.leave_out_unchanged(env, &mut info);
@@ -105,16 +113,17 @@ impl Primary {
         }
         transfer.progress = push.after_progress.clone();
         if push.before_progress.first {
-            // If we know the family, we decided ourselves what to take from it.
+            // If we know the family, we decided ourselves what to take from it. The source may add to that.
             let ours = &transfer.info;
             let known = ours.size != u64::MAX;
             let theirs = push.recovery_info.clone();
             transfer.info = ObjectRecoveryInfo {
                 version: if ours.version.is_zero() { theirs.version } else { ours.version },
                 ss: if known { ours.ss.clone() } else { theirs.ss },
-                clone_subset: if soid.is_snap() { ours.clone_subset.clone() } else { theirs.clone_subset },
+                clone_subset: if soid.is_snap() { ours.clone_subset.clone() } else { BTreeMap::new() },
                 ..theirs
             };
+            take_from(&mut transfer.info, theirs.clone_subset);
         }
         let reverted = pg.log.find(need).is_some_and(LogEntry::is_lost_revert);
         if reverted {
@@ -126,7 +135,9 @@ impl Primary {
         let is_last = push.after_progress.is_complete();
         if is_last && !(pg.still_shared(env, &next.info) && pg.take_rest_from_old_copy(env, &mut next.info)) {
             self.stop_transfer(pg, &soid);
-            if !self.start_pull(pg, env, &soid, version, Reuse::Nothing) {
+            let used_head = soid.is_snap() && next.info.clone_subset.contains_key(&soid.head());
+            let reuse = if used_head && next.info.head_version.is_some() { Reuse::ExceptHead } else { Reuse::Nothing };
+            if !self.start_pull(pg, env, &soid, version, reuse) {
                 self.give_up(pg, env, &soid);
             }
             return;
@@ -202,7 +213,11 @@ impl PgCopy {
         let Some(info) = self.push_info(env, soid).filter(|i| i.version == wanted || is_newest) else {
             return PieceState::failed(&pull.recovery_info, &pull.recovery_progress);
         };
-        let transfer = Transfer { info: to_send(env, info, &pull), progress: pull.recovery_progress, awaited: 0 };
+        let mut info = to_send(env, info, &pull);
+        if pull.recovery_progress.first {
+            self.use_offered(env, &mut info, &pull.recovery_info);
+        }
+        let transfer = Transfer { info, progress: pull.recovery_progress, awaited: 0 };
         let max_bytes = max_bytes.min(env.cfg.recovery_max_chunk);
         // Only a salvage sets this flag.
         let is_salvage = pull.recovery_info.object_exist;

@@ -136,6 +136,7 @@ impl Primary {
             .map(|osd| {
                 let mut info = self.with_clones_of(env, osd, &family, info.clone());
                 self.leave_out_unchanged(pg, env, osd, &mut info);
+                self.leave_out_shared(pg, env, osd, &family, &mut info);
                 (osd, Transfer { info, progress: progress.clone(), awaited: 0 })
             })
             .collect();
@@ -205,8 +206,9 @@ impl Replica {
                 continue;
             }
             let is_first_or_last = push.before_progress.first || push.after_progress.is_complete();
-            if is_first_or_last && !pg.has_old_copies(env, &push.recovery_info) {
-                // Our log may be shorter than the primary's, or this push may be a repeated one.
+            let has_the_rest = |info| pg.has_old_copies(env, info) && pg.has_shared_blocks(env, info);
+            if is_first_or_last && !has_the_rest(&push.recovery_info) {
+                // Our log may be shorter than the primary's, a clone may have been salvaged, or this push may be a repeated one.
                 pg.refuse_object(env, from, push.soid);
                 continue;
             }

@@ -11,19 +11,20 @@ fn a_comparison_reads_again_after_its_request_has_waited_for_a_clone() {
     c.next_map(|inc, map| inc.set_flags(map, osdmap_flag::NORECOVER, true));
     c.settle();
     let (primary, replica) = (c.leader(), 1 - c.leader());
-    let write = |c: &mut Cluster| {
+    let write = |c: &mut Cluster, text: &str| {
         c.settle();
-        c.send_op(primary, "o", put(&text));
+        c.send_op(primary, "o", put(text));
         c.settle();
     };
-    write(&mut c);
+    // The clone shares nothing with the head, or it would be recovered first.
+    write(&mut c, "old");
     let snap = c.make_snap();
     c.kill(replica);
     c.mark_dead(&[replica]);
-    write(&mut c);
+    write(&mut c, &text);
     c.start(&[replica]);
     // The replica gets the head, and still lacks the clone.
-    write(&mut c);
+    write(&mut c, &text);
     c.hold.insert(("MOSDPGPush".to_owned(), replica));
 
     // It came first, but waits for a map until the comparison has read its data.

@@ -451,12 +451,19 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         // The same for the head alone, or for one clone.
         ["corrupt", osd, name, text, "in", member] => {
-            let snap = if *member == "head" { types::SNAP_HEAD } else { num(member) as u64 };
             let data = bytes::Bytes::from((*text).to_owned());
-            c.tamper(num(osd), name, |coll, oid| match oid.hobj.snap == snap {
-                true => os::TxOp::Write { coll, oid, off: 0, data: data.clone(), fadvise: 0 },
-                false => os::TxOp::Touch { coll, oid },
+            tamper_with_member(c, (osd, name, member), |coll, oid| os::TxOp::Write {
+                coll,
+                oid,
+                off: 0,
+                data: data.clone(),
+                fadvise: 0,
             });
+        }
+        // As a salvage leaves a block that it could not read.
+        ["hole", osd, name, off, "in", member] => {
+            let off = num(off) as u64;
+            tamper_with_member(c, (osd, name, member), |coll, oid| os::TxOp::Zero { coll, oid, off, len: os::BLOCK });
         }
         ["set_attr", osd, name, attr, text] => {
             let attrs = [((*attr).into(), bytes::Bytes::from((*text).to_owned()))].into();
@@ -515,6 +522,20 @@ fn command(c: &mut Cluster, f: impl Fn(&mut pg::Pg, &mut pg::Env) -> Result<Stri
     c.with_pg(c.leader(), |pg, env| answer = f(pg, env).unwrap_or_else(|(e, s)| format!("{e}: {s}")));
     c.settle();
     Some(answer)
+}
+
+/// Changes the head or one clone of an object on a disk.
+fn tamper_with_member(
+    c: &mut Cluster,
+    (osd, name, member): (&str, &str, &str),
+    change: impl Fn(os::Coll, types::GHObject) -> os::TxOp,
+) {
+    let snap = if member == "head" { types::SNAP_HEAD } else { num(member) as u64 };
+    c.tamper(
+        num(osd),
+        name,
+        |coll, oid| if oid.hobj.snap == snap { change(coll, oid) } else { os::TxOp::Touch { coll, oid } },
+    );
 }
 
 fn num(word: &str) -> i32 {
@@ -585,6 +606,7 @@ cases!(
     peering,
     recovery,
     old_copy,
+    shared_blocks,
     pipelining,
     splitting,
     lease,

@@ -321,9 +321,9 @@ fn give_up(seed: u64, osds: usize) {
     assert!(compared.contains("identical"), "seed {seed}: {compared}; {:?}", c.log);
 }
 
-/// One or more operations of any kind that changes data, mostly small writes.
-fn some_change(c: &Cluster, rng: &mut Rng, text: &str) -> Vec<OsdOp> {
-    let (off, len) = (rng.below(3000) as u64, 1 + rng.below(300) as u64);
+/// One or more operations of any kind that changes data, mostly small writes. Offsets are multiplied by `scale`.
+fn some_change(c: &Cluster, rng: &mut Rng, text: &str, scale: u64) -> Vec<OsdOp> {
+    let (off, len) = (scale * rng.below(3000) as u64, 1 + scale * rng.below(300) as u64);
     let mut ops = match rng.below(24) {
         0 => remove(),
         1 => put(&text.repeat(rng.below(500))),
@@ -341,7 +341,7 @@ fn some_change(c: &Cluster, rng: &mut Rng, text: &str) -> Vec<OsdOp> {
         _ => write_at(off, &text.repeat(1 + rng.below(20))),
     };
     if rng.below(5) == 0 {
-        ops.extend(some_change(c, rng, text));
+        ops.extend(some_change(c, rng, text, scale));
     }
     ops
 }
@@ -356,7 +356,7 @@ fn change_parts(seed: u64) {
     for i in 0..300 {
         match rng.below(24) {
             0..10 => {
-                let ops = some_change(&c, &mut rng, &format!("<{i}>"));
+                let ops = some_change(&c, &mut rng, &format!("<{i}>"), 1);
                 c.send_op(c.leader(), OBJECTS[rng.below(2)], ops);
             }
             10..14 => disturb(&mut c, &mut rng, 3),
@@ -366,12 +366,67 @@ fn change_parts(seed: u64) {
             _ => (0..rng.below(30)).for_each(|_| c.step_one(rng.below(1000))),
         }
         if i % 60 == 59 {
-            restore_health(&mut c);
-            let (state, compared) = (c.state(), c.compare());
-            let is_well = state.starts_with("active+clean") && compared.contains("identical");
-            assert!(is_well, "seed {seed}: {state}; {compared}; {:?}", c.log);
+            recover_and_compare(&mut c, seed);
         }
     }
+}
+
+fn recover_and_compare(c: &mut Cluster, seed: u64) {
+    restore_health(c);
+    let (state, compared) = (c.state(), c.compare());
+    let is_well = state.starts_with("active+clean") && compared.contains("identical");
+    assert!(is_well, "seed {seed}: {state}; {compared}; {:?}", c.log);
+}
+
+/// An object of several blocks is often rolled back while OSDs fail and the PG moves. Recovery runs in small steps between
+/// the writes, so that the head changes while its clones are on their way.
+fn roll_back_blocks(seed: u64) {
+    const SCALE: u64 = 10;
+    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let osds = 3 + rng.below(3);
+    let mut c = Cluster::new(osds as i32, 3, 1);
+    c.cfg.recovery_max_chunk = [3000, 1 << 20][rng.below(2)];
+    if rng.below(4) == 0 {
+        shorten_logs(&mut c);
+    }
+    let change = |c: &mut Cluster, rng: &mut Rng| {
+        let text = format!("<{}>", rng.below(1000)).repeat(SCALE as usize);
+        let ops = match rng.below(8) {
+            0 => put(&text.repeat(500)),
+            1..3 if !c.snaps.is_empty() => roll_back(c.snaps[rng.below(c.snaps.len())]),
+            _ => some_change(c, rng, &text, SCALE),
+        };
+        c.send_op(c.leader(), OBJECTS[0], ops);
+    };
+    c.settle();
+    for _ in 0..3 {
+        let away = [c.leader(), rng.below(osds) as OsdId][rng.below(2)];
+        c.kill(away);
+        c.mark_dead(&[away]);
+        for _ in 0..16 {
+            c.settle();
+            match rng.below(4) {
+                0 if c.snaps.len() < 6 => _ = c.make_snap(),
+                0 => c.remove_snap(c.snaps[rng.below(6)]),
+                _ => change(&mut c, &mut rng),
+            }
+        }
+        c.start(&[away]);
+        for _ in 0..60 {
+            match rng.below(24) {
+                0..6 => change(&mut c, &mut rng),
+                6 => disturb(&mut c, &mut rng, osds),
+                7 if rng.below(3) == 0 => _ = c.make_snap(),
+                _ => (0..rng.below(8)).for_each(|_| c.step_one(rng.below(1000))),
+            }
+        }
+        recover_and_compare(&mut c, seed);
+    }
+}
+
+#[test]
+fn copies_are_alike_after_shared_blocks_were_left_out() {
+    each_seed(roll_back_blocks);
 }
 
 #[test]

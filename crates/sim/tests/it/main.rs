@@ -17,5 +17,6 @@ mod pg_num;
 mod scale;
 mod scenarios;
 mod seeds;
+mod sharing;
 mod snapshots;
 mod watches;

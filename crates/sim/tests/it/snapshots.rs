@@ -50,7 +50,7 @@ fn clients_use_the_snapshots_that_they_take() {
 }
 
 /// `SIM_SNAP_SEEDS=N` runs that many seeds, `SIM_SNAP_SEED=S` a single one.
-fn seeds() -> std::ops::Range<u64> {
+pub fn seeds() -> std::ops::Range<u64> {
     let var = |name| std::env::var(name).ok().and_then(|v| v.parse::<u64>().ok());
     match (var("SIM_SNAP_SEED"), var("SIM_SNAP_SEEDS")) {
         (Some(seed), _) => seed..seed + 1,

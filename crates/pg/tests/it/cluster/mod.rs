@@ -319,6 +319,11 @@ impl Cluster {
                     if self.older == Some(osd) && matches!(msg.body, Body::MOSDPGInfo2(_)) {
                         msg.tid = 0;
                     }
+                    if let Body::MOSDPGPull(m) = &mut msg.body
+                        && self.older == Some(to)
+                    {
+                        m.pulls.iter_mut().for_each(|pull| pull.recovery_info.head_version = None);
+                    }
                     if let Body::MOSDPGPush(m) = &mut msg.body {
                         for refusal in m.pushes.iter_mut().filter(|p| p.version.is_zero() && self.older == Some(osd)) {
                             *refusal = messages::PushOp { soid: refusal.soid.clone(), ..Default::default() };

@@ -1,0 +1,101 @@
+//! An OSD that is recovered or backfilled needs no more space for snapshots than the others. The stores are real ones.
+
+use messages::PoolOp;
+use os::BLOCK;
+use rados::{ObjectOp, Reply, Request};
+use sim::{Cluster, Plan, Rng};
+use types::{PoolId, SnapId};
+
+/// In blocks. The largest have several chunks in the store.
+const SIZES: [u64; 8] = [2, 3, 8, 8, 20, 20, 70, 70];
+
+struct Workload {
+    cluster: Cluster,
+    rng: Rng,
+    pool: PoolId,
+    snaps: Vec<SnapId>,
+}
+
+impl Workload {
+    fn new(seed: u64, options: &[(&str, &str)]) -> Self {
+        let mut plan = Plan { model_disks: false, ..Plan::default() };
+        plan.options.extend(options.iter().map(|(name, value)| ((*name).into(), (*value).into())));
+        let mut cluster = Cluster::new(seed, &plan);
+        cluster.wait_up(3);
+        cluster.create_pool(4);
+        cluster.wait_clean();
+        let Reply::Pool(pool) = cluster.ask(Request::FindPool(Cluster::pool_name(0))) else { panic!("no pool") };
+        let mut work = Self { cluster, rng: Rng::new(seed), pool, snaps: Vec::new() };
+        for (n, size) in SIZES.into_iter().enumerate() {
+            work.write(n, 0..size);
+        }
+        work
+    }
+
+    fn run(&mut self, n: usize, build: impl FnOnce(ObjectOp) -> ObjectOp) {
+        let reply = self.cluster.ask(Request::Op(Box::new(build(ObjectOp::new(self.pool, format!("shared-{n}"))))));
+        assert!(matches!(&reply, Reply::Op(r) if r.result == 0), "{reply:?}");
+    }
+
+    fn write(&mut self, n: usize, blocks: impl IntoIterator<Item = u64>) {
+        let data = self.rng.next().to_le_bytes().repeat(BLOCK as usize / 8);
+        self.run(n, |op| blocks.into_iter().fold(op, |op, i| op.write(i * BLOCK, data.clone().into())));
+    }
+
+    /// Takes a snapshot, and then writes to each object, deletes it, or rolls it back.
+    fn round(&mut self) {
+        let name = format!("snap-{}", self.snaps.len());
+        let request = Request::PoolOp { pool: self.pool, op: PoolOp::CreateSnap, name: name.clone(), snap: 0 };
+        let Reply::Map(map) = self.cluster.ask(request) else { panic!("no snapshot") };
+        self.snaps.push(map.pool(self.pool).unwrap().snap_by_name(&name).unwrap());
+        for (n, size) in SIZES.into_iter().enumerate() {
+            let blocks: Vec<u64> = (0..self.rng.between(1, size)).map(|_| self.rng.below(size)).collect();
+            self.write(n, blocks);
+            let snap = self.snaps[self.rng.below(self.snaps.len() as u64) as usize];
+            match self.rng.below(8) {
+                0 => self.run(n, ObjectOp::remove),
+                1..4 => self.run(n, |op| op.rollback(snap)),
+                _ => (),
+            }
+        }
+    }
+
+    fn blocks_on(&self, osd: usize) -> u64 {
+        self.cluster.world.disk(self.cluster.osds[osd]).reader().space_by_pool()[&self.pool].allocated / BLOCK
+    }
+}
+
+fn check_space_after_absence(options: &[(&str, &str)]) {
+    for seed in crate::snapshots::seeds() {
+        let mut work = Workload::new(seed, options);
+        work.round();
+        // Each OSD is a source after it was a receiver.
+        for osd in 0..3 {
+            work.cluster.kill_osd(osd);
+            (0..4).for_each(|_| work.round());
+            work.cluster.start_osd(osd);
+            work.cluster.wait_up(3);
+            work.cluster.wait_clean();
+            work.cluster.compare_replicas();
+            // A few blocks of an old copy are sent again if they are not worth keeping.
+            let (own, others) = (work.blocks_on(osd), work.blocks_on((osd + 1) % 3));
+            assert!(own <= others + others / 100, "SIM_SNAP_SEED={seed}: osd.{osd} has {own} blocks, others {others}");
+        }
+    }
+}
+
+#[test]
+fn recovery_keeps_blocks_shared() {
+    check_space_after_absence(&[]);
+}
+
+#[test]
+fn recovery_in_pieces_keeps_blocks_shared() {
+    check_space_after_absence(&[("osd_recovery_max_chunk", "16384")]);
+}
+
+#[test]
+fn backfill_keeps_blocks_shared() {
+    let short_log = ["osd_min_pg_log_entries", "osd_max_pg_log_entries", "osd_pg_log_trim_min"].map(|name| (name, "2"));
+    check_space_after_absence(&short_log);
+}
