@@ -1,7 +1,7 @@
 //! Clients' ops: which are dropped, what each waits for, and in which order they are carried out.
 //!
-//! An op waits in exactly one list of [`Waiting`](crate::waiting::Waiting). When the reason may be gone, the list is moved to
-//! `ready` in order and each op is tried again from the start. (Ceph: `PrimaryLogPG::do_request`, `do_op`)
+//! An op waits in exactly one list of [`Waiting`](crate::waiting::Waiting). When the reason may be gone, its ops are tried
+//! again from the start, in order. (Ceph: `PrimaryLogPG::do_request`, `do_op`)
 //!
 //! Invariant: the writes to an object are carried out in the order in which they arrived, whatever each has to wait for.
 //! All lists have that order ([`op_queue`](crate::op_queue)), and no op passes one on its object that waits. Only ops that
@@ -265,7 +265,7 @@ impl Pg {
         if let Role::Primary(p) = &mut self.role {
             p.start_awaited(&mut self.pg, env);
         }
-        while let Some(op) = self.pg.waiting.ready.pop() {
+        while let Some(op) = self.pg.waiting.pop_ready() {
             self.admit(env, op);
         }
     }
@@ -529,7 +529,9 @@ impl Primary {
                 op.prefetched.clear();
                 op.copied = None;
                 pg.let_writes_follow(&mut op);
+                let resends = pg.waiting.take_resends(&op);
                 self.submit_write(pg, env, Some(op), reqid, *ws);
+                resends.into_iter().for_each(|op| self.answer_with_original(pg, env, op));
             }
             Executed::Blocked(Blocked::Missing(soid)) => self.wait_for_object(pg, env, op, soid),
             Executed::Blocked(Blocked::Full) => self.wait_for_room(pg, env, op),
@@ -539,6 +541,8 @@ impl Primary {
                 let token = env.tokens.next();
                 env.out.push(PgOutput::Fetch { token, source });
                 op.delayed(env.now, "waiting for the source of a copy");
+                // Those that read this object for another copy may go ahead now.
+                pg.waiting.requeue_all_for_lock(&op.head());
                 pg.reads.copies.insert(token, op);
             }
             Executed::Drop => {
@@ -638,19 +642,22 @@ impl Primary {
 
     pub(crate) fn requeue_for_lock(&mut self, pg: &mut PgCopy, head: &HObject) {
         self.trim.unlocked(head);
-        if let Some(mut ops) = pg.waiting.for_lock.remove(head) {
-            pg.waiting.ready.append(&mut ops);
-        }
+        pg.waiting.requeue_for_lock(head);
     }
 
     /// Resent ops are answered together with the original write, before the next write is.
     pub(crate) fn answer_repetitions(&mut self, pg: &mut PgCopy, env: &mut Env, version: EVersion) {
         while let Some(entry) = pg.waiting.for_commit.first_entry().filter(|e| *e.key() <= version) {
-            for op in entry.remove() {
-                if let Some(op) = pg.screen(env, op) {
-                    self.admit(pg, env, op);
-                }
-            }
+            entry.remove().into_iter().for_each(|op| self.answer_with_original(pg, env, op));
+        }
+    }
+
+    /// The op repeats a write of this interval. Like that write, it needs no lease to be answered.
+    fn answer_with_original(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp) {
+        let Some(op) = pg.screen(env, op) else { return };
+        match pg.log.request(&op.reqid) {
+            Some(recorded) => pg.answer_again(env, op, recorded),
+            None => self.admit(pg, env, op),
         }
     }
 

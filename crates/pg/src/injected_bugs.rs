@@ -22,6 +22,8 @@ pub enum Bug {
     EndlessReplicaLease,
     /// An operation that has to wait again does so behind later ones.
     OvertakenWrite,
+    /// A resend stays in the queue for the lock when its original is carried out.
+    OvertakenResend,
     /// An operation that fails keeps what its calls of object classes have written.
     TornCall,
     /// A copy may have pieces of several versions of its source.
@@ -37,7 +39,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 15] = [
+    pub const ALL: [(&str, Self); 16] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -47,6 +49,7 @@ impl Bug {
         ("uncommitted-read", Self::UncommittedRead),
         ("endless-replica-lease", Self::EndlessReplicaLease),
         ("overtaken-write", Self::OvertakenWrite),
+        ("overtaken-resend", Self::OvertakenResend),
         ("torn-call", Self::TornCall),
         ("mixed-copy", Self::MixedCopy),
         ("forgotten-watch", Self::ForgottenWatch),

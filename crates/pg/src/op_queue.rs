@@ -7,6 +7,8 @@
 
 use std::collections::{VecDeque, vec_deque};
 
+use types::OsdReqId;
+
 use crate::client::ClientOp;
 use crate::injected_bugs::{self, Bug};
 
@@ -37,6 +39,11 @@ impl OpQueue {
     /// Takes the op that arrived first.
     pub fn pop(&mut self) -> Option<ClientOp> {
         self.0.pop_front()
+    }
+
+    /// Takes the first op with this request id.
+    pub fn take(&mut self, reqid: OsdReqId) -> Option<ClientOp> {
+        self.0.remove(self.0.iter().position(|op| op.reqid == reqid)?)
     }
 
     /// Moves all ops of another queue into this one.

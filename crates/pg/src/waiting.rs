@@ -7,6 +7,7 @@ use node::Now;
 use types::{EVersion, HObject};
 
 use crate::client::ClientOp;
+use crate::injected_bugs::{self, Bug};
 use crate::op_queue::OpQueue;
 
 #[derive(Debug, Default)]
@@ -25,6 +26,9 @@ pub(crate) struct Waiting {
     // Accessed by key, or sorted: the order of a map never matters.
     pub for_object: HashMap<HObject, OpQueue>,
     pub for_lock: HashMap<HObject, OpQueue>,
+    /// The heads whose ops in `for_lock` are tried one by one, until one has to wait again. Trying all of them each time
+    /// would take quadratic time.
+    unlocked: BTreeSet<HObject>,
     /// The heads whose first op in `for_lock` may be able to run in the PG's next step; see `pipelining`.
     pub for_step: BTreeSet<HObject>,
     /// Resends of writes that are under way.
@@ -51,6 +55,44 @@ impl Waiting {
         self.for_lock.get(head).and_then(|ops| ops.iter().next()).is_some_and(|first| first.arrival <= op.arrival)
     }
 
+    /// Takes the resends of a write that is about to be logged out of the queue for its object's lock. By their turn, later
+    /// writes could have been answered, and the log could have forgotten the request.
+    pub fn take_resends(&mut self, op: &ClientOp) -> Vec<ClientOp> {
+        if self.for_lock.is_empty() || injected_bugs::has(Bug::OvertakenResend) {
+            return Vec::new();
+        }
+        let Some(queue) = self.for_lock.get_mut(&op.head()) else { return Vec::new() };
+        std::iter::from_fn(|| queue.take(op.reqid)).collect()
+    }
+
+    /// The next op to try.
+    pub fn pop_ready(&mut self) -> Option<ClientOp> {
+        if let Some(op) = self.ready.pop() {
+            return Some(op);
+        }
+        while let Some(head) = self.unlocked.first() {
+            if let Some(op) = self.for_lock.get_mut(head).and_then(OpQueue::pop) {
+                return Some(op);
+            }
+            self.for_lock.remove(head);
+            self.unlocked.pop_first();
+        }
+        None
+    }
+
+    pub fn requeue_for_lock(&mut self, head: &HObject) {
+        if self.for_lock.contains_key(head) {
+            self.unlocked.insert(head.clone());
+        }
+    }
+
+    /// Also tries the ops behind one that has to wait again.
+    pub fn requeue_all_for_lock(&mut self, head: &HObject) {
+        if let Some(mut ops) = self.for_lock.remove(head) {
+            self.ready.append(&mut ops);
+        }
+    }
+
     pub fn requeue_first_for_lock(&mut self, head: &HObject) {
         if let Some(op) = self.for_lock.get_mut(head).and_then(OpQueue::pop) {
             self.ready.push(op);
@@ -59,6 +101,9 @@ impl Waiting {
 
     pub fn hold_for_lock(&mut self, now: Now, mut op: ClientOp, head: HObject) {
         op.delayed(now, "waiting for rw locks");
+        if !self.is_lock_wanted_before(&head, &op) {
+            self.unlocked.remove(&head);
+        }
         self.for_lock.entry(head).or_default().push(op);
     }
 
@@ -129,10 +174,30 @@ mod tests {
 
     use super::*;
 
+    fn op(arrival: u64) -> ClientOp {
+        ClientOp { arrival, ..ClientOp::own(&HObject::default()) }
+    }
+
+    #[test]
+    fn a_queue_for_a_lock_is_tried_only_up_to_the_first_op_that_waits_again() {
+        let (head, mut waiting) = (op(0).head(), Waiting::default());
+        let now = Now { mono: Default::default(), wall: Default::default() };
+        let next = |waiting: &mut Waiting| waiting.pop_ready().map(|op| op.arrival);
+        (1..=3).for_each(|n| waiting.hold_for_lock(now, op(n), head.clone()));
+        waiting.requeue_for_lock(&head);
+        waiting.hold_for_lock(now, op(4), head.clone());
+        assert_eq!([(); 2].map(|()| next(&mut waiting)), [Some(1), Some(2)]);
+        waiting.hold_for_lock(now, op(2), head.clone());
+        assert_eq!(next(&mut waiting), None);
+        waiting.requeue_for_lock(&head);
+        assert_eq!([(); 4].map(|()| next(&mut waiting)), [Some(2), Some(3), Some(4), None]);
+        assert!(waiting.for_lock.is_empty());
+    }
+
     #[test]
     fn a_backoff_drops_the_later_ops_of_its_client_that_wait_for_the_lock() {
-        let (head, mut waiting) = (HObject::default(), Waiting::default());
-        let op = |conn, arrival| ClientOp { conn: ConnId(conn), arrival, ..ClientOp::own(&head) };
+        let mut waiting = Waiting::default();
+        let op = |conn, arrival| ClientOp { conn: ConnId(conn), ..op(arrival) };
         waiting.for_lock.insert(op(1, 0).head(), [op(1, 1), op(1, 3), op(2, 4)].into_iter().collect());
         waiting.drop_later(&op(1, 2));
         assert_eq!(waiting.iter().map(|op| op.arrival).collect::<Vec<_>>(), [1, 4]);

@@ -7,6 +7,7 @@
 //!
 //! A client's successful writes to an object must also take effect in the order in which it sent them, however many of
 //! them are in flight: librados promises that, and a client that writes one place twice without waiting relies on it.
+//! They must be answered in that order, too: librbd's cache asserts it.
 //!
 //! The outcome of an operation without a reply is *unknown*: it may take effect at any time after it began, or never.
 //!
@@ -97,15 +98,16 @@ impl History {
 
 /// Checks that no write overtook an earlier one of the same client.
 fn check_sent_order(events: &[&Event]) -> Result<(), String> {
-    let mut newest: SortedMap<usize, (u64, &Event)> = SortedMap::new();
+    let mut newest: SortedMap<usize, (u64, u64, &Event)> = SortedMap::new();
     // Those that may use the last space do not wait behind others.
     for event in events.iter().copied().filter(|e| !e.op.contains(&Action::EvenIfFull)) {
-        let Some((_, Answer::Ok, version)) = event.ended else { continue };
-        if let Some((before, earlier)) = newest.insert(event.who, (version, event))
-            && version < before
-        {
-            return Err(format!("a write overtook an earlier one of its client:\n    {earlier}\n    {event}"));
-        }
+        let Some((ended, Answer::Ok, version)) = event.ended else { continue };
+        let (what, earlier) = match newest.insert(event.who, (version, ended, event)) {
+            Some((before, _, earlier)) if version < before => ("overtook", earlier),
+            Some((_, before, earlier)) if ended < before => ("was answered before", earlier),
+            _ => continue,
+        };
+        return Err(format!("a write {what} an earlier one of its client:\n    {earlier}\n    {event}"));
     }
     Ok(())
 }
@@ -384,6 +386,15 @@ mod tests {
             h.ends(first, Answer::Ok, 2);
             assert_eq!(h.check().is_ok(), is_valid);
         }
+    }
+
+    #[test]
+    fn replies_in_the_wrong_order_are_found() {
+        let mut h = History::default();
+        let (first, second) = (h.begins(ZERO, 0, "o", append("a")), h.begins(ZERO, 0, "o", append("b")));
+        h.ends(second, Answer::Ok, 2);
+        h.ends(first, Answer::Ok, 1);
+        assert!(h.check().is_err_and(|why| why.contains("was answered before")));
     }
 
     #[test]

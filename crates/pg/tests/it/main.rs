@@ -9,6 +9,7 @@ mod compare;
 mod memory;
 mod pg_num;
 mod query;
+mod reply_order;
 mod show;
 mod sweep;
 
@@ -132,6 +133,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             return Some(reply(c, num(tid) as u64));
         }
         ["reply", tid] => return Some(reply(c, num(tid) as u64)),
+        ["answered"] => return Some(format!("{:?}", c.answered())),
+        // The log remembers hardly any requests.
+        ["few_dups"] => {
+            sweep::shorten_logs(c);
+            c.cfg.pg_log_dups_tracked = 2;
+        }
         ["report"] => return Some(format!("news of {:?}", c.report())),
         ["outdated"] => return Some(format!("{:?}", std::mem::take(&mut c.outdated))),
         ["big", name, kib] => {

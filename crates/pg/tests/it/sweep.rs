@@ -16,6 +16,10 @@ use crate::cluster::{Cluster, append, copy_from, get, put, remove, roll_back, wr
 pub struct Rng(u64);
 
 impl Rng {
+    pub fn new(seed: u64) -> Self {
+        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
+    }
+
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -169,7 +173,7 @@ fn disturb(c: &mut Cluster, rng: &mut Rng, osds: usize) {
 }
 
 /// Ends all disturbances and waits until the cluster is healthy.
-fn restore_health(c: &mut Cluster) {
+pub fn restore_health(c: &mut Cluster) {
     c.mon = true;
     c.cut.clear();
     for host in c.hosts.values_mut() {
@@ -192,7 +196,7 @@ fn restore_health(c: &mut Cluster) {
 }
 
 /// Makes logs so short that an OSD must be backfilled when it returns, in many small steps.
-fn shorten_logs(c: &mut Cluster) {
+pub fn shorten_logs(c: &mut Cluster) {
     c.cfg.max_pg_log_entries = 2;
     c.cfg.min_pg_log_entries = 2;
     c.cfg.pg_log_trim_min = 1;
@@ -201,7 +205,7 @@ fn shorten_logs(c: &mut Cluster) {
 
 /// Returns the number of reads that replicas served.
 fn play(seed: u64, osds: usize, min_size: u8, steps: usize, short_log: bool) -> usize {
-    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = Rng::new(seed);
     let mut c = Cluster::new(osds as i32, 3, min_size);
     if rng.below(2) == 0 {
         c.cfg.recovery_max_chunk = 40;
@@ -274,7 +278,7 @@ fn play(seed: u64, osds: usize, min_size: u8, steps: usize, short_log: bool) -> 
 /// An operator marks OSDs as lost that return later with their own writes, and gives up unfound objects. Acknowledged writes
 /// may then be lost, but all copies must be equal, and the PG must be clean.
 fn give_up(seed: u64, osds: usize) {
-    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = Rng::new(seed);
     let mut c = Cluster::new(osds as i32, 3, 1);
     if rng.below(2) == 0 {
         shorten_logs(&mut c);
@@ -348,7 +352,7 @@ fn some_change(c: &Cluster, rng: &mut Rng, text: &str, scale: u64) -> Vec<OsdOp>
 
 /// Parts of objects change and snapshots come and go while OSDs fail, so that old copies are brought up to date.
 fn change_parts(seed: u64) {
-    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = Rng::new(seed);
     let mut c = Cluster::new(3, 3, 1 + rng.below(2) as u8);
     c.cfg.recovery_max_chunk = [64, 1024][rng.below(2)];
     c.map_by_map = rng.below(2) == 0;
@@ -382,7 +386,7 @@ fn recover_and_compare(c: &mut Cluster, seed: u64) {
 /// the writes, so that the head changes while its clones are on their way.
 fn roll_back_blocks(seed: u64) {
     const SCALE: u64 = 10;
-    let mut rng = Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut rng = Rng::new(seed);
     let osds = 3 + rng.below(3);
     let mut c = Cluster::new(osds as i32, 3, 1);
     c.cfg.recovery_max_chunk = [3000, 1 << 20][rng.below(2)];
@@ -474,7 +478,7 @@ fn a_replica_that_serves_after_its_lease_is_found() {
     finds(Bug::EndlessReplicaLease);
 }
 
-fn each_seed(play: impl Fn(u64) + std::panic::RefUnwindSafe) {
+pub fn each_seed(play: impl Fn(u64) + std::panic::RefUnwindSafe) {
     let env = |name: &str, default: u64| std::env::var(name).ok().and_then(|v| v.parse().ok()).unwrap_or(default);
     let first = env("PG_SEED", 1);
     for seed in first..first + env("PG_SEEDS", 60) {

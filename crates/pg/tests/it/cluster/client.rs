@@ -42,6 +42,7 @@ impl Cluster {
                 | osd_flag::ACK
                 | if write { osd_flag::WRITE } else { osd_flag::READ },
             ops,
+            retry_attempt: 0,
             mtime: UTime { sec: 1_700_000_000, nsec: 0 },
             ..MOSDOp::default()
         };
@@ -108,6 +109,7 @@ impl Cluster {
         }
         self.trace(|| format!("client -> osd.{to} op {tid}"));
         let mut op = self.sent[&tid].clone();
+        self.sent.get_mut(&tid).expect("it was sent").retry_attempt += 1;
         op.map_epoch = self.known_map.unwrap_or(self.map().epoch);
         let (client, msg) = (self.client.clone(), recoded(Message::new(op).with_tid(tid)));
         if self.hosts.get(&to).is_some_and(|h| h.running) {
@@ -126,6 +128,15 @@ impl Cluster {
             (0, false) => format!("ok {}", r.replay_version),
             (e, _) => format!("error {e}"),
         })
+    }
+
+    /// The ops whose last attempts were answered, in the order of the replies. Clients ignore those to earlier attempts.
+    pub fn answered(&self) -> Vec<u64> {
+        let counts = |m: &&Message| match &m.body {
+            Body::MOSDOpReply(r) => r.retry_attempt + 1 == self.sent[&m.tid].retry_attempt,
+            _ => false,
+        };
+        self.replies.iter().filter(counts).map(|m| m.tid).collect()
     }
 
     /// Takes the backoffs that clients received.
