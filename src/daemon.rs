@@ -76,7 +76,7 @@ fn osd_size(common: &Common) -> u64 {
     option(common, "bluestore_block_size").and_then(options::parse_size).unwrap_or(10 << 30)
 }
 
-/// Whether an OSD on a raw device tells it which space is free.
+/// Whether a store tells its device or file system which space is free.
 fn discards(common: &Common) -> Result<bool> {
     const NAME: &str = "bdev_enable_discard";
     Ok(config_with(common, NAME)?.bool(NAME))

@@ -147,6 +147,26 @@ def an_osd_that_missed_scattered_writes_after_snapshots_keeps_their_data_shared(
 
 
 @test
+def the_file_system_gets_back_the_space_of_deleted_objects(t: Cluster) -> None:
+    mib = 1 << 20
+    with Lab(t.binary) as c:
+        c.pool('p', pgs=1)
+        c.rados('-p', 'p', 'bench', 60, 'write', '--max-objects', 64, '--no-cleanup')
+        kept = os.urandom(mib)
+        c.put('p', 'kept', kept)
+        osd = c.where('p', 'kept')[1][0]
+        block = os.path.join(c.dir, f'osd.{osd}', 'store', 'block')
+        assert os.stat(block).st_blocks * 512 > 256 * mib
+        c.rados('-p', 'p', 'cleanup')
+        c.stop(f'osd.{osd}')
+        assert os.stat(block).st_blocks * 512 < 200 * mib
+        c.store('fsck', osd)
+        c.start(f'osd.{osd}')
+        c.wait_clean()
+        assert c.get('p', 'kept') == kept
+
+
+@test
 def what_does_not_fit_is_refused_in_one_line_that_says_what_to_do(t):
     with Lab(t.binary) as c, Lab(t.binary) as stranger, tempfile.TemporaryDirectory() as d:
         c.pool('p', pgs=1, size=2, min_size=1)

@@ -8,8 +8,8 @@
 //! allocated them, and writes them at least twice as fast (ext4 on a thin volume, with syncs: 0.9 GB/s against 0.4).
 //!
 //! As a result, every block below the highest one ever allocated has been written, and the file system holds space for
-//! it, except for up to 1 MiB that [`Allocator::alloc_apart`] has set aside. While the file system is low on space
-//! ([`Allocator::reuse_first`]), only these blocks are allocated as long as there are enough of them.
+//! it, except for [holes](crate::holes) and up to 1 MiB that [`Allocator::alloc_apart`] has set aside. While the file system
+//! is low on space ([`Allocator::reuse_first`]), only these blocks are allocated as long as there are enough of them.
 
 use std::ops::Range;
 
@@ -48,12 +48,19 @@ pub struct Allocator {
     first_behind: Phys,
     /// No block from here on has ever been written.
     never_written: Phys,
+    /// The blocks before that for which the file system holds no space.
+    holes: Bitmap,
+    /// See [`Self::take_spare_min`].
+    spare_min: u64,
     pub reuse_first: bool,
     /// Data is only put behind this if there is no space before it.
     data_end: Phys,
 }
 
 impl Allocator {
+    /// Holes are multiples of so many blocks. Smaller ones would only fragment the file.
+    pub const HOLE_MIN: u64 = STRETCH;
+
     /// All of `blocks` are free except block 0, whose number stands for a hole.
     pub fn new(blocks: u64) -> Self {
         Self::with(blocks, Bitmap::default()).expect("there is no block beyond the end")
@@ -73,6 +80,8 @@ impl Allocator {
             behind: 0,
             first_behind: Phys::MAX,
             never_written,
+            holes: Bitmap::default(),
+            spare_min: u64::MAX,
             reuse_first: false,
             data_end: blocks,
         };
@@ -109,6 +118,10 @@ impl Allocator {
         &self.used
     }
 
+    pub fn mem_bytes(&self) -> usize {
+        self.used.mem_bytes() + self.holes.mem_bytes()
+    }
+
     /// Marks a block as in use; `false` if it already is, or does not exist.
     pub fn claim(&mut self, block: Phys) -> bool {
         if block >= self.blocks || !self.used.insert(block) {
@@ -138,24 +151,29 @@ impl Allocator {
             _ if is_enough(self.data_end) => self.data_end,
             _ => self.blocks,
         };
+        let skips_holes = self.reuse_first && self.holes.len() > 0 && self.spare() >= n;
         let mut runs: Vec<Run> = Vec::new();
         let mut left = n;
         // Many blocks skip gaps that would split them into small pieces, unless there is nothing else.
         let mut skips_gaps = true;
         while left > 0 {
-            let mut start = self.next_free(limit);
+            let mut start = self.next_free(limit, skips_holes);
             if skips_gaps && left >= STRETCH && !self.is_stretch(start) {
-                let stretch = self.used.next_empty_word(start, limit.min(start + SEARCH_MAX));
+                let stretch = self.next_stretch(start..limit.min(start + SEARCH_MAX), skips_holes);
                 skips_gaps = stretch.is_some();
                 start = stretch.unwrap_or(start);
             }
             let mut end = start;
-            while end < limit && end - start < left && self.used.insert(end) {
+            while end < limit
+                && end - start < left
+                && !(skips_holes && self.holes.contains(end))
+                && self.used.insert(end)
+            {
                 end += 1;
             }
             left -= end - start;
             self.cursor = end;
-            self.mark_written(end);
+            self.mark_filled(start..end);
             runs.push((start, end - start));
         }
         Some(runs)
@@ -170,7 +188,7 @@ impl Allocator {
         let start = self.apart.start;
         let found = self.apart.clone().take(n as usize).take_while(|block| self.used.insert(*block)).count() as u64;
         self.apart.start += found;
-        self.mark_written(self.apart.start);
+        self.mark_filled(start..self.apart.start);
         let mut runs = Vec::from_iter((found > 0).then_some((start, found)));
         if found < n {
             runs.extend(self.alloc(n - found).expect("there are enough"));
@@ -200,15 +218,29 @@ impl Allocator {
         (start..start + STRETCH).all(|block| !self.used.contains(block))
     }
 
+    /// The first block of the first free word of the bitmap in a range.
+    fn next_stretch(&self, within: Range<Phys>, skips_holes: bool) -> Option<Phys> {
+        let is_usable = |n: &u64| self.used.is_word_empty(*n) && (!skips_holes || self.holes.is_word_empty(*n));
+        (within.start.div_ceil(STRETCH)..within.end / STRETCH).find(is_usable).map(|n| n * STRETCH)
+    }
+
     /// The first free block at or after the cursor, or else before it. There must be one below `limit`.
-    fn next_free(&self, limit: Phys) -> Phys {
-        match self.used.next_absent(self.cursor) {
+    fn next_free(&self, limit: Phys, skips_holes: bool) -> Phys {
+        let first_from = |from: Phys| {
+            let mut found = self.used.next_absent(from);
+            while skips_holes && self.holes.contains(found) {
+                found = self.used.next_absent(self.holes.next_absent(found));
+            }
+            found
+        };
+        match first_from(self.cursor) {
             found if found < limit => found,
-            _ => self.used.next_absent(0),
+            _ => first_from(0),
         }
     }
 
     pub fn free(&mut self, (start, count): Run) {
+        self.spare_min = self.spare_min.min(self.spare());
         let freed = self.used.change(start..start + count, false);
         debug_assert_eq!(freed, count, "blocks from {start} on are freed twice");
         // Data that was overwritten bit by bit comes free in small pieces. The last one completes a stretch.
@@ -216,6 +248,54 @@ impl Allocator {
         for stretch in (start / STRETCH..end.div_ceil(STRETCH)).filter(|n| self.used.is_word_empty(*n)) {
             self.behind += STRETCH;
             self.first_behind = self.first_behind.min(stretch * STRETCH);
+        }
+    }
+
+    // --- space on the file system
+
+    pub fn never_written(&self) -> Phys {
+        self.never_written
+    }
+
+    /// How many free blocks take space on the file system, at least.
+    pub fn spare(&self) -> u64 {
+        self.never_written.saturating_sub(self.used() + self.holes.len())
+    }
+
+    /// The least that [`Self::spare`] has been since the last call.
+    pub fn take_spare_min(&mut self) -> u64 {
+        std::mem::replace(&mut self.spare_min, u64::MAX).min(self.spare())
+    }
+
+    /// Records that the file system holds no space for these blocks.
+    pub fn mark_hole(&mut self, blocks: Range<Phys>) {
+        self.holes.change(blocks.start..blocks.end.min(self.never_written), true);
+    }
+
+    /// Records that these blocks are about to be written.
+    fn mark_filled(&mut self, blocks: Range<Phys>) {
+        self.mark_written(blocks.end);
+        if self.holes.len() > 0 {
+            self.holes.change(blocks, false);
+        }
+    }
+
+    /// Takes the last free run of a range that could become a hole, up to `blocks_max` of it.
+    pub fn take_spare(&mut self, within: Range<Phys>, blocks_max: u64) -> Option<Range<Phys>> {
+        let is_spare = |n: &u64| self.used.is_word_empty(*n) && !self.holes.is_word_full(*n);
+        let words = within.start.div_ceil(STRETCH)..within.end.min(self.never_written) / STRETCH;
+        let last = words.clone().rfind(is_spare)?;
+        let first = (words.start..=last).rev().take((blocks_max / STRETCH) as usize).take_while(is_spare).last()?;
+        let run = first * STRETCH..(last + 1) * STRETCH;
+        self.reserved += self.used.change(run.clone(), true);
+        Some(run)
+    }
+
+    /// Frees what [`Self::take_spare`] returned. Unlike other freed blocks, it is not worth going back for.
+    pub fn give_back_spare(&mut self, run: Range<Phys>, is_hole: bool) {
+        self.reserved -= self.used.change(run.clone(), false);
+        if is_hole {
+            self.mark_hole(run);
         }
     }
 }

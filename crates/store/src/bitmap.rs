@@ -111,6 +111,12 @@ impl Page {
         count
     }
 
+    /// Sets or clears all bits; returns how many have changed.
+    fn fill(&mut self, set: bool) -> u32 {
+        let used = if set { PAGE as u32 } else { 0 };
+        std::mem::replace(self, Self { used, ..Self::default() }).used.abs_diff(used)
+    }
+
     fn mem_bytes(&self) -> usize {
         size_of::<Self>() + self.groups.as_deref().map_or(0, size_of_val) + 8 * self.mixed as usize
     }
@@ -161,6 +167,11 @@ impl Bitmap {
     pub fn change(&mut self, blocks: Range<u64>, set: bool) -> u64 {
         let (mut at, mut changed) = (blocks.start, 0);
         while at < blocks.end {
+            if at.is_multiple_of(PAGE) && blocks.end - at >= PAGE {
+                changed += self.change_page(at, set, |page| page.fill(set));
+                at += PAGE;
+                continue;
+            }
             let n = (64 - at % 64).min(blocks.end - at);
             changed += self.change_word(at, u64::MAX >> (64 - n) << (at % 64), set);
             at += n;
@@ -170,11 +181,16 @@ impl Bitmap {
 
     /// The same for bits of the word that has `block`.
     fn change_word(&mut self, block: u64, bits: u64, set: bool) -> u64 {
-        let (page, word, _) = place(block);
+        let (_, word, _) = place(block);
+        self.change_page(block, set, |page| page.change(word, bits, set))
+    }
+
+    fn change_page(&mut self, block: u64, set: bool, change: impl FnOnce(&mut Page) -> u32) -> u64 {
+        let (page, ..) = place(block);
         if set && self.pages.len() <= page {
             self.pages.resize_with(page + 1, Page::default);
         }
-        let changed = self.pages.get_mut(page).map_or(0, |page| page.change(word, bits, set).into());
+        let changed = self.pages.get_mut(page).map_or(0, |page| change(page).into());
         self.len = if set { self.len + changed } else { self.len - changed };
         changed
     }
@@ -201,9 +217,9 @@ impl Bitmap {
         self.word(n) == 0
     }
 
-    /// The first such word between two blocks: its first block.
-    pub fn next_empty_word(&self, from: u64, to: u64) -> Option<u64> {
-        (from.div_ceil(64)..to / 64).find(|n| self.is_word_empty(*n)).map(|n| 64 * n)
+    /// Whether it contains all of them.
+    pub fn is_word_full(&self, n: u64) -> bool {
+        self.word(n) == u64::MAX
     }
 
     fn word(&self, n: u64) -> u64 {
@@ -365,6 +381,14 @@ mod tests {
             back.append_encoded(&raw).unwrap();
             assert!(back == set && back.mem_bytes() == set.mem_bytes(), "round {round}");
         }
+    }
+
+    #[test]
+    fn whole_pages_are_changed_at_once() {
+        let mut set = Bitmap::default();
+        set.insert(PAGE + 5);
+        assert_eq!((set.change(7..1 << 38, true), set.next_absent(7)), ((1 << 38) - 8, 1 << 38));
+        assert_eq!((set.change(9..1 << 38, false), set.len(), set.last()), ((1 << 38) - 9, 2, Some(8)));
     }
 
     #[test]

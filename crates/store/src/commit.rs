@@ -17,6 +17,7 @@ use crate::aligned::AlignedBuf;
 use crate::alloc::Phys;
 use crate::device::BlockDevice;
 use crate::direct_writes::{DirectWrites, Seq};
+use crate::discard;
 use crate::kv::Table;
 use crate::onode::BLOCK;
 use crate::overlay::Overlay;
@@ -437,8 +438,11 @@ impl Committer {
             if self.is_worth_writing(deferred) {
                 self.write_deferred()?;
             }
+            if self.shared.options.discard {
+                self.shared.freeze_if_much_was_deleted();
+            }
             while self.checkpoint()? {}
-            self.shared.devices.layout.discard_all(&|| false);
+            self.shared.discard_all(&|| false);
         }
     }
 
@@ -583,20 +587,25 @@ impl Committer {
         }
     }
 
-    /// Tells raw devices which space is free, until the store stops or fails.
+    /// Discards free space, until the store stops or fails.
     pub fn discard_loop(&self) -> Result<(), String> {
-        /// Space is discarded after it has been free for one or two such periods.
-        const PERIOD: Duration = Duration::from_secs(15);
         /// The kernel holds up reads and writes through the page cache during a discard, so a longer rest follows each.
         const REST_FACTOR: u32 = 9;
-        let (layout, mut aged) = (&self.shared.devices.layout, Instant::now());
+        let (shared, mut checked, mut aged) = (&self.shared, Instant::now(), Instant::now());
         loop {
-            let start = Instant::now();
-            if start >= aged + PERIOD {
-                layout.age_discards();
-                aged = start;
+            if checked.elapsed() >= discard::PERIOD {
+                checked = Instant::now();
+                shared.freeze_if_much_was_deleted();
+                if checked >= aged + shared.discard_period() {
+                    shared.age_discards();
+                    aged = checked;
+                }
             }
-            let until = if layout.discard_next() { start + start.elapsed() * (1 + REST_FACTOR) } else { aged + PERIOD };
+            let start = Instant::now();
+            let until = match shared.discard_next() {
+                true => start + start.elapsed() * (1 + REST_FACTOR),
+                false => checked + discard::PERIOD,
+            };
             if !self.rest_until(until) {
                 return Ok(());
             }

@@ -52,6 +52,14 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn discard(&self, _off: u64, _len: u64) -> io::Result<bool> {
         Ok(false)
     }
+    /// Returns the space of a range of a file to the file system; `false` if that is not supported.
+    fn punch_hole(&self, _off: u64, _len: u64) -> io::Result<bool> {
+        Ok(false)
+    }
+    /// The ranges between the holes of a file, in order; `None` if they are unknown.
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        None
+    }
     /// Begins to write out what the page cache holds of a range, so that the next sync has less to do.
     fn start_writing_out(&self, _off: u64, _len: u64) {}
     /// Returns once everything written is on stable storage.
@@ -163,25 +171,6 @@ impl Layout {
         if let Self::Raw(segments) = self {
             runs.iter().for_each(|(first, n)| segments.note_freed(*first..first + n));
         }
-    }
-
-    /// Lets free space become older. It is discarded after the second time.
-    pub fn age_discards(&self) {
-        if let Self::Raw(segments) = self {
-            segments.age_discards();
-        }
-    }
-
-    /// Discards one range that has been free for a while; `false` if there is none.
-    pub fn discard_next(&self) -> bool {
-        matches!(self, Self::Raw(segments) if segments.discard())
-    }
-
-    /// Discards free space, however new, until none is left or `stop` returns `true`.
-    pub fn discard_all(&self, stop: &dyn Fn() -> bool) {
-        self.age_discards();
-        self.age_discards();
-        while !stop() && self.discard_next() {}
     }
 
     pub fn is_raw(&self) -> bool {
@@ -447,6 +436,14 @@ impl BlockDevice for FileDevice {
 
     fn discard(&self, off: u64, len: u64) -> io::Result<bool> {
         self.disk.map_or(Ok(false), |kind| disk::discard(&self.file, kind, off, len))
+    }
+
+    fn punch_hole(&self, off: u64, len: u64) -> io::Result<bool> {
+        disk::discard(&self.file, disk::Kind::File, off, len)
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        volume::data_ranges(&self.file)
     }
 
     fn start_writing_out(&self, off: u64, len: u64) {

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -375,6 +376,27 @@ impl BlockDevice for SimDevice {
         }
         locked(&self.faults).discarded += len;
         Ok(true)
+    }
+
+    /// Takes effect at once, synced or not.
+    fn punch_hole(&self, off: u64, len: u64) -> io::Result<bool> {
+        self.discard(off, len)?;
+        let mut inner = locked(&self.inner);
+        let before = inner.now.pages.len();
+        for page in off / PAGE as u64..(off + len) / PAGE as u64 {
+            inner.now.pages.remove(&page);
+            inner.synced.pages.remove(&page);
+        }
+        if let Some(space) = &self.space {
+            space.take(inner.now.pages.len() as i64 - before as i64)?;
+        }
+        Ok(true)
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        let pages: Vec<u64> = locked(&self.inner).now.pages.keys().copied().collect();
+        let bytes = |run: &[u64]| run[0] * PAGE as u64..(run[0] + run.len() as u64) * PAGE as u64;
+        Some(pages.chunk_by(|a, b| a + 1 == *b).map(bytes).collect())
     }
 
     /// Every second page is in memory, so that both ways to read are taken.

@@ -13,6 +13,7 @@ use types::GHObject;
 use crate::alloc::Phys;
 use crate::cache_credit::CacheCredit;
 use crate::device::Devices;
+use crate::holes::HolePuncher;
 use crate::key;
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
@@ -42,7 +43,7 @@ pub struct Options {
     pub deferred_bytes: usize,
     /// Who else uses the free space of the file system.
     pub share: Share,
-    /// Tell raw devices which space is free.
+    /// Tell the device or the file system which space is free.
     pub discard: bool,
 }
 
@@ -186,6 +187,7 @@ pub struct Shared {
     pub unpacked: Unpacked,
     pub failed: OnceLock<String>,
     pub cache_credit: CacheCredit,
+    pub hole_puncher: HolePuncher,
     /// Counts large writes, for [`Self::choose_cached`].
     large_writes: AtomicU32,
     /// As last set by [`Self::set_cache_bytes`], or 0.
@@ -208,6 +210,7 @@ impl Shared {
             pending: Mutex::default(),
             failed: OnceLock::new(),
             cache_credit: CacheCredit::default(),
+            hole_puncher: HolePuncher::default(),
             large_writes: AtomicU32::new(0),
             cache_bytes: AtomicUsize::new(0),
         }
@@ -295,7 +298,7 @@ impl Shared {
         if all == 0 {
             return;
         }
-        let bitmap = self.read_state().alloc.lock().bitmap().mem_bytes();
+        let bitmap = self.read_state().alloc.lock().mem_bytes();
         let bytes = all.saturating_sub(bitmap).max(all.min(CACHE_MIN));
         let chunks = (bytes / 7).min(CHUNK_CACHE_MAX);
         self.lock_chunks().set_max_bytes(chunks);

@@ -15,6 +15,7 @@ use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
 use crate::convert::convert;
 use crate::device::{Access, Devices, Layout};
+use crate::holes;
 use crate::kv::{self, KvError, Table};
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
@@ -224,7 +225,7 @@ impl Store {
             spawn("store-ckpt", Box::new(Committer::checkpoint_loop))?,
         ];
         store.threads.extend(threads);
-        if store.reader.shared.options.discard && store.reader.shared.devices.layout.is_raw() {
+        if store.reader.shared.options.discard {
             store.threads.push(spawn("store-discard", Box::new(Committer::discard_loop))?);
         }
         store.reader.shared.devices.volume.set_waits_for_space(true);
@@ -291,7 +292,10 @@ impl Store {
         let mut layers = Layers::over(base);
         let Claimed { mut alloc, present, space } = find_blocks(&devices, &layers, superblock.size)?;
         let unowned = alloc.used() - 1 - space.blocks();
-        alloc.mark_written(devices.block.allocated() / BLOCK);
+        match devices.layout.is_raw() {
+            true => alloc.mark_written(devices.block.allocated() / BLOCK),
+            false => holes::find(&*devices.block, &mut alloc),
+        }
         raw::claim(&mut alloc, devices.layout.reserved())?;
         if devices.layout.is_raw() {
             alloc.prefer_runs_at_end();
@@ -484,7 +488,7 @@ impl Store {
         self.committer.flush().map_err(StoreFailed)?;
         // What is not discarded now may stay so for long, but nobody should wait for it.
         let give_up = Instant::now() + DISCARDS_AT_CLOSE;
-        self.reader.shared.devices.layout.discard_all(&|| Instant::now() > give_up);
+        self.reader.shared.discard_all(&|| Instant::now() > give_up);
         Ok(())
     }
 

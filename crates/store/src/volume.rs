@@ -12,6 +12,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -280,6 +281,14 @@ impl BlockDevice for WaitForSpace {
         self.volume.write(data.len() as u64, || self.below.write_cached_at(off, data))
     }
 
+    fn punch_hole(&self, off: u64, len: u64) -> io::Result<bool> {
+        self.below.punch_hole(off, len)
+    }
+
+    fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
+        self.below.data_ranges()
+    }
+
     fn start_writing_out(&self, off: u64, len: u64) {
         self.below.start_writing_out(off, len);
     }
@@ -395,6 +404,25 @@ pub fn allocated(file: &File) -> u64 {
     file.metadata().map_or(0, |m| m.blocks() * 512)
 }
 
+/// The ranges between the holes of a file; `None` if its file system does not tell them.
+pub fn data_ranges(file: &File) -> Option<Vec<Range<u64>>> {
+    let seek = |from: u64, whence: libc::c_int| {
+        // SAFETY: lseek takes numbers and accesses no memory; the descriptor is open as long as `file` is.
+        let found = unsafe { libc::lseek(file.as_raw_fd(), from.cast_signed(), whence) };
+        u64::try_from(found).map_err(|_| io::Error::last_os_error())
+    };
+    let (mut ranges, mut end, len) = (Vec::new(), 0, file.metadata().ok()?.len());
+    loop {
+        let start = match seek(end, libc::SEEK_DATA) {
+            Ok(start) => start,
+            Err(e) => return (e.raw_os_error() == Some(libc::ENXIO)).then_some(ranges),
+        };
+        // A file system that does not know calls all of it data.
+        end = seek(start, libc::SEEK_HOLE).ok().filter(|end| *end > start && end - start < len)?;
+        ranges.push(start..end);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -416,6 +444,19 @@ mod tests {
         fn reserve(&self) -> u64 {
             *locked(&self.0)
         }
+    }
+
+    #[test]
+    fn holes_in_a_real_file_free_its_space_and_are_found_again() {
+        let path = std::env::temp_dir().join(format!("spirula-holes-{}", std::process::id()));
+        let file = crate::FileDevice::open(&path, true).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        file.set_len(100 * PIECE).unwrap();
+        assert_eq!(file.data_ranges(), Some(vec![]));
+        file.write_at(2 * PIECE, &vec![7; 8 * PIECE as usize]).unwrap();
+        assert!(file.punch_hole(4 * PIECE, 4 * PIECE).unwrap());
+        assert_eq!(file.data_ranges(), Some(vec![2 * PIECE..4 * PIECE, 8 * PIECE..10 * PIECE]));
+        assert_eq!(file.allocated() / PIECE, 4);
     }
 
     #[test]

@@ -11,14 +11,14 @@ use crate::gen_txn::{
     superblock, txn,
 };
 
-const OBJECT: usize = 256 << 10;
+pub const OBJECT: usize = 256 << 10;
 
-fn write(n: u64) -> Transaction {
+pub fn write(n: u64) -> Transaction {
     let data = Bytes::from(vec![n as u8 | 1; OBJECT]);
     Transaction { ops: vec![TxOp::Write { coll: Coll::Meta, oid: object(n), off: 0, data, fadvise: 0 }] }
 }
 
-fn remove(n: u64) -> Transaction {
+pub fn remove(n: u64) -> Transaction {
     Transaction { ops: vec![TxOp::Remove { coll: Coll::Meta, oid: object(n) }] }
 }
 

@@ -9,6 +9,7 @@ mod files;
 mod full;
 mod full_of_metadata;
 mod gen_txn;
+mod holes;
 mod model;
 mod old_format;
 mod raw;

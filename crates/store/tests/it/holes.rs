@@ -1,0 +1,99 @@
+//! A store in a folder gives the space of deleted data back to its file system.
+
+use os::{Coll, MemStore, ObjectRead, Transaction};
+use store::sim::{CrashLoss, SimDisk};
+use store::{BlockDevice, Options, Store, Superblock};
+
+use crate::full::{OBJECT, remove, write};
+use crate::gen_txn::{Rng, apply_both, contents, findings, first_txn, object, options, superblock, txn};
+
+fn open(disk: &SimDisk, superblock: &Superblock) -> Store {
+    Store::open_devices(disk.devices(), Options { discard: true, ..options() }, "sim", superblock).unwrap()
+}
+
+fn commit(store: &Store, txns: impl IntoIterator<Item = Transaction>) {
+    for txn in txns {
+        store.submit(0, &txn).unwrap();
+        store.commit_step().unwrap();
+    }
+}
+
+/// Writes 40 MiB and deletes all but a tenth, without returning any space.
+fn write_and_delete(disk: &SimDisk) {
+    let store = crate::gen_txn::open(disk).unwrap();
+    commit(&store, [first_txn()].into_iter().chain((0..160).map(write)));
+    commit(&store, (0..160).filter(|n| n % 10 != 9).map(remove));
+    store.close().unwrap();
+    assert!(disk.block.allocated() >= 40 << 20);
+}
+
+#[test]
+fn space_that_was_freed_before_the_start_is_returned_except_for_a_margin() {
+    let disk = SimDisk::new();
+    write_and_delete(&disk);
+    open(&disk, &superblock()).close().unwrap();
+    assert!((9 << 20..11 << 20).contains(&disk.block.allocated()), "{}", disk.block.allocated());
+    assert_eq!(findings(&disk), []);
+}
+
+#[test]
+fn what_a_store_with_holes_promises_can_be_written_to_a_full_file_system() {
+    for restarts in [false, true] {
+        let (disk, space) = SimDisk::within(60 << 20);
+        write_and_delete(&disk);
+        let mut store = open(&disk, &superblock());
+        commit(&store, [write(1000)]);
+        if restarts {
+            store.close().unwrap();
+            store = open(&disk, &superblock());
+        }
+        space.set_used_by_others(u64::MAX);
+        let (before, fit) = (disk.block.allocated(), store.statfs().available / OBJECT as u64);
+        assert!(fit > 10 && before < 12 << 20, "{fit} objects, {before} bytes");
+        commit(&store, (2000..2000 + fit).map(write));
+        assert_eq!(disk.block.allocated(), before, "no hole is filled");
+        assert_eq!(store.read(Coll::Meta, &object(159), 0, u64::MAX).unwrap().unwrap(), vec![159; OBJECT]);
+    }
+}
+
+#[test]
+fn no_crash_needs_what_has_become_a_hole() {
+    let (mut disk, mut rng, mut model, mut returned) = (SimDisk::new(), Rng(3), MemStore::new(), 0);
+    let mut store = open(&disk, &superblock());
+    apply_both(&store, &mut model, 0, &first_txn());
+    for round in 0..12 {
+        for n in 1000..1060 {
+            apply_both(&store, &mut model, 0, &if round % 2 == 0 { write(n) } else { remove(n) });
+            apply_both(&store, &mut model, 0, &txn(&mut rng));
+            let before = disk.discarded();
+            store.commit_step().unwrap();
+            if disk.discarded() > before {
+                returned += disk.discarded();
+                disk = disk.crash(CrashLoss::Random, &mut |n| rng.below(n));
+                store = open(&disk, &superblock());
+                assert!(contents(&store).unwrap() == contents(&model).unwrap(), "round {round}, object {n}");
+            }
+        }
+    }
+    store.close().unwrap();
+    assert!(returned > 20 << 20, "{returned}");
+    assert_eq!(findings(&disk), []);
+}
+
+#[test]
+fn an_idle_store_discards_what_was_deleted() {
+    // Too large for deletions to fill an overlay or the log.
+    let (size, wal_ring) = (256 << 20, 4 << 20);
+    for disk in [SimDisk::new(), SimDisk::raw(size, wal_ring, &[])] {
+        let (devices, superblock) = match disk.is_raw() {
+            true => disk.raw_devices().unwrap(),
+            false => (disk.devices(), Superblock { size, wal_ring, ..superblock() }),
+        };
+        let options = Options { discard: true, ..Options::default() };
+        let store = Store::open_devices(devices, options, "sim", &superblock).unwrap();
+        commit(&store, [first_txn()].into_iter().chain((0..300).map(write)));
+        let before = disk.discarded();
+        commit(&store, (0..300).map(remove));
+        assert!(disk.discarded() - before > 32 << 20, "raw: {}", disk.is_raw());
+    }
+}
