@@ -20,6 +20,10 @@ const PACKAGES: &[(&str, &str)] = &[
 /// For the dashboard's test in a browser, which is skipped without them.
 const BROWSER: &[(&str, &str)] = &[("chromium", "command -v chromium")];
 
+/// For the power failures on real file systems, which are skipped without them.
+const FILE_SYSTEMS: &[(&str, &str)] =
+    &[("e2fsprogs", "command -v mkfs.ext4"), ("xfsprogs", "command -v mkfs.xfs"), ("btrfs-progs", "command -v btrfs")];
+
 /// The versions are fixed, so that a new one does not fail unrelated changes.
 const RUFF: &str = "ruff==0.17.8";
 /// Drives the browser, and brings its own Node.
@@ -31,7 +35,7 @@ fn missing(packages: &[(&'static str, &str)]) -> Vec<&'static str> {
 
 /// Installs what is missing, if permitted; returns whether everything that most tests need is there.
 pub fn install() -> Result<bool> {
-    let wanted = [missing(PACKAGES), missing(BROWSER)];
+    let wanted = [missing(PACKAGES), missing(BROWSER), missing(FILE_SYSTEMS)];
     if wanted.iter().any(|packages| !packages.is_empty()) {
         // Without root, this and the rest fail at once.
         run("apt-get", &["update", "-q"])?;

@@ -119,6 +119,7 @@ pub fn soak() -> Result<bool> {
                 tally.step("clients", || clients(&["--only", &rest, "--seconds", &SOAK.clients.to_string()]));
             }
             crashes(&tally, SOAK);
+            file_systems(&tally);
             conforms(&tally);
             opens_released(&tally);
         });
@@ -173,6 +174,15 @@ fn crashes(tally: &Tally, shares: Shares) {
     match fuse() {
         true => tally.step("power cuts", || power_cuts_of(shares.disks, &["--time", &shares.power_cuts.to_string()])),
         false => tally.skip("power cuts", "they need /dev/fuse and root"),
+    };
+}
+
+/// Cuts the power below ext4, XFS and Btrfs. The script's other scenarios take minutes.
+fn file_systems(tally: &Tally) {
+    let args = ["tests/clients/file_systems.py", "--spirula", &built(PROFILE, "spirula"), "--only", "new_cluster"];
+    match fuse() && quiet("sh", &["-c", "test -w \"$(losetup --find)\""]) {
+        true => tally.step("file systems", || run(PYTHON, &args)),
+        false => tally.skip("file systems", "they need /dev/fuse, loop devices and root"),
     };
 }
 

@@ -406,6 +406,7 @@ impl Committer {
     /// If nothing is queued, does what the checkpoint thread does when it is idle.
     pub fn idle_step(&self) -> Result<(), String> {
         if locked(&self.queue).items.is_empty() && !self.failed() {
+            self.shared.check_for_snapshots();
             self.freeze_if_nearly_full(self.next_txn());
             while self.checkpoint()? || self.tidy()? {}
         }
@@ -567,9 +568,16 @@ impl Committer {
 
     /// Runs the checkpoint thread until the commit thread, which may be waiting for it, has ended, or the store fails.
     pub fn checkpoint_loop(&self) -> Result<(), String> {
+        let mut next_check = Instant::now();
         loop {
             let seen = self.progress_count();
             self.shared.devices.volume.refill();
+            let now = Instant::now();
+            if now >= next_check {
+                self.shared.check_for_snapshots();
+                // It can be slow on a file system with many snapshots.
+                next_check = now + Duration::from_secs(1) + 100 * now.elapsed();
+            }
             if self.checkpoint()? {
                 continue;
             }

@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::aligned::{ALIGN, AlignedBuf, is_aligned};
 use crate::alloc::Run;
 use crate::cache_guard::CacheGuard;
+use crate::cow;
 use crate::raw::{DeviceError, Segments, disk};
 use crate::superblock::Superblock;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
@@ -59,6 +60,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     /// The ranges between the holes of a file, in order; `None` if they are unknown.
     fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
         None
+    }
+    /// Whether the first data in this range of a file shares its space with a snapshot or another file.
+    fn is_shared(&self, _range: Range<u64>) -> bool {
+        false
     }
     /// Begins to write out what the page cache holds of a range, so that the next sync has less to do.
     fn start_writing_out(&self, _off: u64, _len: u64) {}
@@ -251,6 +256,9 @@ impl FileDevice {
     fn open_for(path: &Path, access: Access) -> io::Result<Self> {
         let file = access.options().open(path)?;
         let len = file.metadata()?.len();
+        if access == Access::Create && len == 0 {
+            cow::turn_off(&file);
+        }
         Ok(Self::new(path, file, len, None, access))
     }
 
@@ -444,6 +452,10 @@ impl BlockDevice for FileDevice {
 
     fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
         volume::data_ranges(&self.file)
+    }
+
+    fn is_shared(&self, range: Range<u64>) -> bool {
+        cow::is_shared(&self.file, range)
     }
 
     fn start_writing_out(&self, off: u64, len: u64) {

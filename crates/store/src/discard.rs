@@ -1,6 +1,7 @@
 //! When free space goes back to what is below the store: a raw device is told (`raw::discard`), and a file gets
 //! [holes](crate::holes).
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::alloc::RETURN_AFTER;
@@ -43,8 +44,11 @@ impl Shared {
             Layout::Files => {
                 let free = self.read_state().alloc.clone();
                 let used = free.lock().used() * BLOCK;
-                // Even if others take all that is returned, the OSD is only about four fifths full.
-                let kept = 2 * reserve(self.size) + (used + self.devices.kv.len()) / 4;
+                let kept = match self.has_snapshot.load(Ordering::Relaxed) {
+                    true => 0,
+                    // Even if others take all that is returned, the OSD is only about four fifths full.
+                    false => 2 * reserve(self.size) + (used + self.devices.kv.len()) / 4,
+                };
                 self.hole_puncher.run(&*self.devices.block, &free, kept / BLOCK)
             }
             Layout::Reserved(_) => false,

@@ -26,6 +26,7 @@ mod chunk_map;
 mod commit;
 mod compress;
 mod convert;
+mod cow;
 mod crc;
 mod device;
 mod direct_writes;

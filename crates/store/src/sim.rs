@@ -4,7 +4,7 @@
 //! power failure: with all synced writes, and of the unsynced ones, for each page of 4 KiB, those up to some point. The
 //! old disk stays usable, so that a store which is dropped after the crash may still write to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
@@ -116,6 +116,8 @@ struct Inner {
     ignores_syncs: bool,
     /// Pages that cannot be read until they are overwritten.
     unreadable: SortedSet<u64>,
+    /// Pages that share their space with a snapshot.
+    shared: BTreeSet<u64>,
     /// This many further reads fail.
     reads_failing: u32,
     failed_reads: u64,
@@ -205,6 +207,12 @@ impl SimDevice {
     /// Lets syncs succeed without effect, to check that a test notices.
     pub fn ignore_syncs(&self) {
         locked(&self.inner).ignores_syncs = true;
+    }
+
+    /// Takes a snapshot, which lasts until a crash: overwriting the present pages takes new space, and punching them frees none.
+    pub fn snapshot(&self) {
+        let mut inner = locked(&self.inner);
+        inner.shared = inner.now.pages.keys().copied().collect();
     }
 
     /// Flips the bits of `mask` in one byte, synced or not.
@@ -308,13 +316,15 @@ impl BlockDevice for SimDevice {
             faults.ops
         };
         let mut inner = locked(&self.inner);
-        let Inner { now, unsynced, unreadable, .. } = &mut *inner;
+        let Inner { now, unsynced, unreadable, shared, .. } = &mut *inner;
         if let Some(space) = &self.space {
-            let new = pieces(off, data.len()).filter(|(page, ..)| !now.pages.contains_key(page)).count();
+            let is_new = |page: &u64| !now.pages.contains_key(page) || shared.contains(page);
+            let new = pieces(off, data.len()).filter(|(page, ..)| is_new(page)).count();
             space.take(new as i64)?;
         }
         for (page, at, from, n) in pieces(off, data.len()) {
             unreadable.remove(&page);
+            shared.remove(&page);
             let p = now.pages.entry(page).or_insert_with(|| ZEROS.clone());
             if p[at..at + n] != data[from..from + n] {
                 Arc::make_mut(p)[at..at + n].copy_from_slice(&data[from..from + n]);
@@ -382,15 +392,21 @@ impl BlockDevice for SimDevice {
     fn punch_hole(&self, off: u64, len: u64) -> io::Result<bool> {
         self.discard(off, len)?;
         let mut inner = locked(&self.inner);
-        let before = inner.now.pages.len();
+        let mut freed = 0;
         for page in off / PAGE as u64..(off + len) / PAGE as u64 {
-            inner.now.pages.remove(&page);
+            freed += i64::from(inner.now.pages.remove(&page).is_some() && !inner.shared.remove(&page));
             inner.synced.pages.remove(&page);
         }
         if let Some(space) = &self.space {
-            space.take(inner.now.pages.len() as i64 - before as i64)?;
+            space.take(-freed)?;
         }
         Ok(true)
+    }
+
+    fn is_shared(&self, range: Range<u64>) -> bool {
+        let inner = locked(&self.inner);
+        let first = inner.now.pages.range(range.start / PAGE as u64..range.end.div_ceil(PAGE as u64)).next();
+        first.is_some_and(|(page, _)| inner.shared.contains(page))
     }
 
     fn data_ranges(&self) -> Option<Vec<Range<u64>>> {

@@ -248,6 +248,7 @@ impl Store {
             // The store is as it was. What is wrong with it, if anything, is found when it is opened.
             tracing::warn!("{}: its metadata stays in the old format: {error}", dir.display());
         }
+        crate::cow::warn_if_on(dir);
         // The same holds for the converted file.
         File::open(dir)?.sync_all()?;
         let devices = open_existing(dir, Access::Write)?;
@@ -327,6 +328,7 @@ impl Store {
         let (size, ring) = (superblock.size.min(BLOCKS_MAX * BLOCK), superblock.wal_ring);
         devices.volume.refill();
         let shared = Arc::new(Shared::new(devices, options, disk.to_owned(), size, ring, state));
+        shared.check_for_snapshots();
         Ok(Self {
             committer: Arc::new(Committer::new(shared.clone(), wal)),
             reader: Reader { shared },

@@ -289,6 +289,10 @@ impl BlockDevice for WaitForSpace {
         self.below.data_ranges()
     }
 
+    fn is_shared(&self, range: Range<u64>) -> bool {
+        self.below.is_shared(range)
+    }
+
     fn start_writing_out(&self, off: u64, len: u64) {
         self.below.start_writing_out(off, len);
     }

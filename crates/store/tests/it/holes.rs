@@ -57,6 +57,22 @@ fn what_a_store_with_holes_promises_can_be_written_to_a_full_file_system() {
 }
 
 #[test]
+fn with_a_snapshot_of_its_file_a_store_promises_only_what_the_file_system_has() {
+    let (disk, _space) = SimDisk::within(60 << 20);
+    write_and_delete(&disk);
+    disk.block.snapshot();
+    // The second round has only the space that deleting the first one's objects has freed.
+    for _ in 0..2 {
+        let store = open(&disk, &superblock());
+        let fit = store.statfs().available / OBJECT as u64;
+        assert!((50..80).contains(&fit), "{fit} objects");
+        commit(&store, (2000..2000 + fit).map(write));
+        commit(&store, (2000..2000 + fit).map(remove));
+        store.close().unwrap();
+    }
+}
+
+#[test]
 fn no_crash_needs_what_has_become_a_hole() {
     let (mut disk, mut rng, mut model, mut returned) = (SimDisk::new(), Rng(3), MemStore::new(), 0);
     let mut store = open(&disk, &superblock());
