@@ -123,6 +123,9 @@ impl Osd {
     }
 
     fn send_request(&mut self, cx: &mut Cx, tid: u64, mut copy: Copy) {
+        if !self.pgs.get(&copy.pg).is_some_and(|pg| pg.awaits_fetch(copy.token)) {
+            return;
+        }
         let Some(map) = self.maps.as_ref().map(|m| m.current().clone()) else { return };
         let Some((pgid, hash, primary)) = locate(&map, copy.fetch.source()) else {
             let copied = Copied { source: copy.fetch.source().clone(), outcome: Err(ENOENT) };

@@ -288,6 +288,9 @@ impl Pg {
     pub fn conn_reset(&mut self, env: &mut Env, conn: ConnId) {
         let pg = &mut self.pg;
         pg.backoffs.conn_reset(conn);
+        if let Role::Primary(p) = &mut self.role {
+            p.interrupt_copies(pg, env, |op| op.conn == conn);
+        }
         pg.waiting.retain(|op| op.conn != conn);
         // Some may have waited only behind a rollback of that client's.
         let mut clones: Vec<HObject> = pg.waiting.for_object.keys().filter(|soid| !soid.is_head()).cloned().collect();
@@ -555,8 +558,8 @@ impl Primary {
         }
     }
 
-    /// The op has joined earlier writes, and cannot go on until they have committed.
-    fn wait_until_free(&mut self, pg: &mut PgCopy, env: &Env, mut op: ClientOp) {
+    /// The op gives up its lock and queues for it again, for instance until the writes that it has joined have committed.
+    pub(crate) fn wait_until_free(&mut self, pg: &mut PgCopy, env: &Env, mut op: ClientOp) {
         self.unlock(pg, &mut op);
         let head = op.head();
         pg.waiting.hold_for_lock(env.now, op, head);

@@ -147,6 +147,8 @@ impl Primary {
             Phase::Peering(_) => self.peering_map_activated(pg, env),
             Phase::Active(_) => {
                 self.active_map_activated(pg, env);
+                let map = pg.map.clone();
+                self.interrupt_copies(pg, env, |op| map.is_blocklisted_any(&op.session.peer.addrs));
                 self.drop_shut_out_watches(pg, env);
             }
             Phase::Reset | Phase::WaitActingChange => (),

@@ -13,6 +13,7 @@ use crate::env::{Env, PgOutput};
 use crate::object::Lock;
 use crate::ops::{Copied, Prefetched, ReadRange};
 use crate::pg::{Pg, Role};
+use crate::primary::Primary;
 use crate::track::Event;
 
 /// Bulk reads for client ops under way.
@@ -91,6 +92,11 @@ impl Pg {
         self.finish(env);
     }
 
+    /// Whether the result of a `PgOutput::Fetch` is still wanted.
+    pub fn awaits_fetch(&self, token: Token) -> bool {
+        self.pg.reads.copies.contains_key(&token)
+    }
+
     /// Answers `PgOutput::Fetch`.
     pub fn fetched(&mut self, env: &mut Env, token: Token, copied: Copied) {
         if let Some(mut op) = self.pg.reads.copies.remove(&token)
@@ -117,6 +123,18 @@ impl Pg {
             (Role::Replica(r), None) => r.go_on_at_replica(pg, env, pending.op, pending.since),
             (Role::Replica(r), Some((soid, why))) => r.damaged_at_replica(pg, env, pending.op, &soid, &why),
             (Role::Deleting(_) | Role::Failed, _) => pg.send_to_primary(env, pending.op),
+        }
+    }
+}
+
+impl Primary {
+    /// Sends these ops, if they are fetching an object, back to the queue for their lock. A source can be unavailable for any
+    /// length of time, and nothing is written before all of it has arrived.
+    pub(crate) fn interrupt_copies(&mut self, pg: &mut PgCopy, env: &Env, which: impl Fn(&ClientOp) -> bool) {
+        for (_, op) in pg.reads.copies.extract_if(.., |_, op| which(op)).collect::<Vec<_>>() {
+            let head = op.head();
+            self.wait_until_free(pg, env, ClientOp { prefetched: Prefetched::new(), copied: None, ..op });
+            pg.waiting.requeue_for_lock(&head);
         }
     }
 }

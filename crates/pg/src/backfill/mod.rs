@@ -153,6 +153,7 @@ impl Primary {
         if self.waits_for_family(pg, env, soid) {
             return false;
         }
+        self.interrupt_copies(pg, env, |op| op.msg.hobj.is_same_family(soid));
         let locked = pg.contexts.try_lock(&soid.head(), Lock::Read);
         if !locked {
             self.backfill.wait_for(soid.head());

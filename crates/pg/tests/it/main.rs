@@ -107,6 +107,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["send", "copy", source, "to", name] => {
             c.send_op(primary, name, copy_from(source));
         }
+        ["sources", state] => c.sources_are_down = *state == "down",
         ["send", "rm", name] => {
             c.send_op(primary, name, remove());
         }

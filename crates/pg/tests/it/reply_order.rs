@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use pg::injected_bugs::{Bug, inject};
 
-use crate::cluster::{Cluster, append, get, put, roll_back, swap, take};
+use crate::cluster::{Cluster, append, copy_from, get, put, roll_back, swap, take};
 use crate::sweep::{Rng, each_seed, restore_health, shorten_logs};
 
 #[derive(Default)]
@@ -31,6 +31,7 @@ impl Client {
             9 => put(&"x".repeat(200 << 10)),
             10 if !c.snaps.is_empty() => roll_back(c.snaps[0]),
             11 => append("y"),
+            12 => copy_from("b"),
             _ => put("1"),
         };
         self.open.insert(c.send_op(c.leader(), "a", ops), kind >= 4);
@@ -77,6 +78,7 @@ fn play(seed: u64) {
     if rng.below(3) == 0 {
         shorten_logs(&mut c);
     }
+    c.send_op(c.leader(), "b", put("1"));
     c.settle();
     for _ in 0..600 {
         match rng.below(30) {

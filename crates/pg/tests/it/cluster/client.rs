@@ -151,6 +151,9 @@ impl Cluster {
 
     /// An OSD fetches what a `COPY_FROM` needs, which is in the same PG.
     pub(super) fn copy(&mut self) -> bool {
+        if self.sources_are_down {
+            return false;
+        }
         let (new, answers) = (std::mem::take(&mut self.copies), std::mem::take(&mut self.copied));
         let any = !new.is_empty() || !answers.is_empty();
         for (osd, token, fetch) in new {

@@ -114,6 +114,8 @@ pub struct Cluster {
     pub pushed: usize,
     /// An OSD that confirms its activation as older versions do.
     pub older: Option<OsdId>,
+    /// The sources of copies do not answer, as if they were in a PG that is down.
+    pub sources_are_down: bool,
     /// What flow control counts for the ops that the last call has left unanswered.
     pub client_bytes: u64,
     /// The most omap keys that one operation of a transaction has removed.
@@ -181,6 +183,7 @@ impl Cluster {
             copied: Vec::new(),
             pushed: 0,
             older: None,
+            sources_are_down: false,
             most_keys_removed: 0,
             client_bytes: 0,
             op_flags: 0,
@@ -468,7 +471,7 @@ impl Cluster {
             0 | 1 => self.take_maps(),
             2..=5 => self.deliver_any(choice / 10),
             6 | 7 => self.commit(),
-            8 => self.read() | self.recover(),
+            8 => self.read() | self.recover() | self.copy(),
             _ => self.decide() | self.delete(),
         };
     }
