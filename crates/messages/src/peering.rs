@@ -122,8 +122,11 @@ pub struct MOSDPGInfo2 {
     pub info: PgInfo,
     pub lease: Option<PgLease>,
     pub lease_ack: Option<PgLeaseAck>,
+    /// Not in Ceph: in a confirmation, as [`MOSDPGLeaseAck::free_space`].
+    pub free_space: Option<i32>,
 }
-message!(MOSDPGInfo2 = 132, v 1 / 1, prio PRIO_HIGH; spgid, epoch_sent, min_epoch, info, lease, lease_ack);
+message!(MOSDPGInfo2 = 132, v 2 / 1, prio PRIO_HIGH;
+    spgid, epoch_sent, min_epoch, info, lease, lease_ack, since 2 free_space);
 
 /// `MOSDPGLog`: a log, or a part of it, with the missing set: from a member to the primary, or the authoritative one to
 /// a member.
@@ -186,8 +189,10 @@ pub struct MOSDPGLeaseAck {
     pub lease_ack: PgLeaseAck,
     /// Not in Ceph: requests [`MOSDPGLease::committed_to`] without delay.
     pub wants_committed_to: bool,
+    /// Not in Ceph: 0 if the sender has plenty of space, else −1 minus its free MiB. Older versions do not say.
+    pub free_space: Option<i32>,
 }
-message!(MOSDPGLeaseAck = 134, v 2 / 1; epoch, spgid, lease_ack, since 2 wants_committed_to);
+message!(MOSDPGLeaseAck = 134, v 3 / 1; epoch, spgid, lease_ack, since 2 wants_committed_to, since 3 free_space);
 
 /// `MOSDPGCreate2`: a monitor asks the primary to create new PGs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -183,6 +183,10 @@ impl MemStore {
         Self { size: Some(size), ..Self::default() }
     }
 
+    pub fn set_size(&mut self, size: u64) {
+        self.size = Some(size);
+    }
+
     /// Applies a transaction completely, or not at all.
     ///
     /// # Errors

@@ -163,7 +163,7 @@ impl Primary {
         let (info, log) = match told.how {
             Catchup::UpToDate => {
                 let (spgid, info) = (pg.id, pg.info.clone());
-                let m = MOSDPGInfo2 { spgid, epoch_sent: epoch, min_epoch: epoch, info, lease, lease_ack: None };
+                let m = MOSDPGInfo2 { spgid, epoch_sent: epoch, min_epoch: epoch, info, lease, ..Default::default() };
                 return env.send_osd(osd, m);
             }
             Catchup::Backfill => (theirs.clone(), pg.log.copy_up_to(env.cfg.max_pg_log_entries)),
@@ -233,6 +233,7 @@ impl Primary {
     /// A member has committed its activation.
     pub(crate) fn replica_activated(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: &MOSDPGInfo2) {
         if let Some(ack) = &m.lease_ack {
+            env.space.reported_with_lease(env.now.mono, from, m.free_space);
             self.take_lease_ack(pg, env, from, ack);
         }
         if !self.actingbackfill.contains(&from) {
@@ -288,6 +289,7 @@ impl Primary {
                 info: pg.info.clone(),
                 lease: Some(pg.leases.lease()),
                 lease_ack: None,
+                free_space: None,
             };
             env.send_osd(osd, m);
         }

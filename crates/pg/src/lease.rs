@@ -280,7 +280,11 @@ impl PgCopy {
 
     pub(crate) fn acknowledge_lease(&self, env: &mut Env, wants_committed_to: bool) {
         let (epoch, spgid, lease_ack) = (self.map.epoch, self.id, self.leases.ack());
-        env.send_osd(self.ua.acting_primary, MOSDPGLeaseAck { epoch, spgid, lease_ack, wants_committed_to });
+        let free_space = Some(env.space.local_report());
+        env.send_osd(
+            self.ua.acting_primary,
+            MOSDPGLeaseAck { epoch, spgid, lease_ack, wants_committed_to, free_space },
+        );
     }
 
     pub(crate) fn take_lease(&mut self, env: &Env, from: OsdId, lease: &PgLease) {
@@ -301,7 +305,9 @@ impl Primary {
     pub(crate) fn renew_leases(&mut self, pg: &mut PgCopy, env: &mut Env) {
         pg.set_lease_interval(env);
         pg.leases.renew(pg.whoami, env.now.mono);
-        for osd in members(&pg.ua.acting).filter(|o| *o != pg.whoami) {
+        // Backfill targets get it only so that they report their free space.
+        let targets = self.backfill_targets.iter().copied().filter(|o| !pg.is_acting(*o));
+        for osd in members(&pg.ua.acting).chain(targets).filter(|o| *o != pg.whoami) {
             self.send_lease(pg, env, osd);
         }
         // Replicas serve by the lease before this one: the next must arrive before it ends.
@@ -311,7 +317,7 @@ impl Primary {
     /// Sends a member the lease, with the permission to serve reads if we serve them ourselves.
     fn send_lease(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
         let serves = self.serves(pg) && pg.readable(env.now.mono) != Readable::Wait;
-        let committed_to = if serves { pg.last_update_ondisk } else { EVersion::ZERO };
+        let committed_to = if serves && pg.is_acting(osd) { pg.last_update_ondisk } else { EVersion::ZERO };
         let (epoch, spgid, lease) = (pg.map.epoch, pg.id, pg.leases.lease());
         env.send_osd(osd, MOSDPGLease { epoch, spgid, lease, committed_to });
     }
@@ -333,6 +339,7 @@ impl Primary {
         if pg.is_stale(from, m.epoch) || !self.is_active() {
             return;
         }
+        env.space.reported_with_lease(env.now.mono, from, m.free_space);
         self.take_lease_ack(pg, env, from, &m.lease_ack);
         if m.wants_committed_to && pg.is_acting(from) {
             self.send_lease(pg, env, from);

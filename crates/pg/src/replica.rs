@@ -280,6 +280,7 @@ impl Replica {
             info,
             lease: None,
             lease_ack: Some(pg.leases.ack()),
+            free_space: Some(env.space.local_report()),
         };
         env.send_osd(pg.ua.acting_primary, Message::new(m).with_tid(KEEPS_OLD_DATA));
     }

@@ -2,8 +2,8 @@
 //!
 //! A replica cannot refuse a write: its OSD would have to stop. The monitors' full flags come too late if disks differ
 //! in size, if the monitors are slow, or if they have no quorum. So a replica that is low on space reports its free
-//! space with each `MOSDRepOpReply`, and a primary admits only writes that fit everywhere in addition to those in
-//! flight. Other writes wait; small ones and those that free space are admitted.
+//! space when it is activated, and whenever it acknowledges a write or a lease. A primary admits only writes that fit
+//! everywhere in addition to those in flight. Other writes wait; small ones and those that free space are admitted.
 //!
 //! Invariant: the writes that all primaries together have in flight to an OSD that reported its free space need less
 //! than that, because each primary uses only its share.
@@ -42,15 +42,15 @@ const CLONE_SHARE: u64 = 256;
 /// Removing a range of omap keys takes space before it frees any. Up to this much, the reserve has it.
 const SMALL_REMOVAL: u64 = 1 << 20;
 
-/// After this time without a report, and with nothing in flight to the OSD, a write is sent to it if the free space that
-/// it last reported would hold it: the reply brings a new report.
-const REPORT_MAX_AGE: Duration = Duration::from_secs(5);
+/// After this time without a write to an OSD, one may take all that it has reported, except for the hard reserve. So a write
+/// that exceeds a primary's share gets its turn, and an OSD of an older version, which reports only for writes, does so again.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
 
 /// The free space that an OSD reported.
 #[derive(Debug, Clone, Copy)]
 struct SpaceReport {
     bytes: u64,
-    /// On the monotonic clock.
+    /// When it last acknowledged a write, or else first reported; on the monotonic clock.
     at: Duration,
 }
 
@@ -63,6 +63,8 @@ pub struct PeerSpace {
     local_size: u64,
     /// The last report of each OSD that is low on space.
     reports: SortedMap<OsdId, SpaceReport>,
+    /// The OSDs that also report without writes.
+    reporting: SortedSet<OsdId>,
     /// The OSDs that are full according to the map.
     full: SortedSet<OsdId>,
     /// Bytes of writes that are not committed yet.
@@ -77,6 +79,7 @@ impl Default for PeerSpace {
             local_free: u64::MAX,
             local_size: u64::MAX,
             reports: SortedMap::new(),
+            reporting: SortedSet::new(),
             full: SortedSet::new(),
             in_flight: SortedMap::new(),
             primaries: 1,
@@ -98,13 +101,14 @@ impl PeerSpace {
         HARD_RESERVE.min(self.local_size / HARD_RESERVE_DIVISOR)
     }
 
-    /// Forgets the reports of OSDs that are gone or no longer full. A report stays valid while its OSD is down.
+    /// Forgets the reports of OSDs that are gone, or that are no longer full and would not say so. A report stays valid while
+    /// its OSD is down.
     pub fn new_map(&mut self, map: &OsdMap) {
         self.primaries = map.num_up_osds() as u64;
         let is_full = |osd: OsdId| map.state(osd) & osd_state::FULL != 0;
         let was_full = std::mem::take(&mut self.full);
-        self.reports
-            .retain(|osd, _| map.exists(*osd) && !map.is_destroyed(*osd) && (is_full(*osd) || !was_full.contains(osd)));
+        let is_outdated = |osd: OsdId| was_full.contains(&osd) && !is_full(osd) && !self.reporting.contains(&osd);
+        self.reports.retain(|osd, _| map.exists(*osd) && !map.is_destroyed(*osd) && !is_outdated(*osd));
         self.full = (0..map.max_osd()).filter(|osd| is_full(*osd)).collect();
     }
 
@@ -128,6 +132,16 @@ impl PeerSpace {
             }
             0.. => drop(self.reports.remove(&osd)),
         }
+    }
+
+    /// The report that came with the acknowledgement of a lease. Older versions send none.
+    pub(crate) fn reported_with_lease(&mut self, now: Duration, osd: OsdId, report: Option<i32>) {
+        let Some(report) = report else {
+            self.reporting.remove(&osd);
+            return;
+        };
+        self.reporting.insert(osd);
+        self.reported(self.reports.get(&osd).map_or(now, |last| last.at), osd, report);
     }
 
     /// A write of this size was sent to the OSD.
@@ -181,9 +195,9 @@ impl PeerSpace {
         let assumed = (self.local_free < LOW_SPACE).then_some(SpaceReport { bytes: self.local_free, at: now });
         let Some(report) = self.reports.get(&osd).copied().or(assumed) else { return true };
         let in_flight: u64 = self.in_flight.get(&osd).map_or(0, |pgs| pgs.values().sum());
-        let is_outdated = in_flight == 0 && now.saturating_sub(report.at) > REPORT_MAX_AGE;
-        let free = report.bytes.saturating_sub(if is_outdated { self.hard_reserve() } else { reserve });
-        let is_only_write = in_flight == 0 && (is_outdated || self.fits_from_all(report.bytes, bytes));
+        let is_idle = in_flight == 0 && now.saturating_sub(report.at) > IDLE_AFTER;
+        let free = report.bytes.saturating_sub(if is_idle { self.hard_reserve() } else { reserve });
+        let is_only_write = in_flight == 0 && (is_idle || self.fits_from_all(report.bytes, bytes));
         bytes <= free && (is_only_write || in_flight + bytes <= self.share(free))
     }
 
@@ -195,7 +209,7 @@ impl PeerSpace {
     /// Whether every primary could send one write of this size at the same time. Their overhead is covered by the store's
     /// own reserve, which reports do not include.
     fn fits_from_all(&self, free: u64, bytes: u64) -> bool {
-        bytes <= self.share(free + self.hard_reserve())
+        bytes <= self.share(free.saturating_add(self.hard_reserve()))
     }
 }
 
@@ -369,7 +383,10 @@ mod tests {
         }
         space.new_map(&map(up));
         assert!(space.fits(NOW, 2, 4 << 20, RESERVE), "it is no longer full");
-        space.reported(NOW, 2, -1);
+        space.reported_with_lease(NOW, 2, Some(-1));
+        space.new_map(&map(full));
+        space.new_map(&map(up));
+        assert!(!space.fits(NOW, 2, 4 << 20, RESERVE), "this version will say how much it has");
         space.new_map(&map(osd_state::EXISTS | osd_state::DESTROYED));
         assert!(space.fits(NOW, 2, 4 << 20, RESERVE));
     }
@@ -389,9 +406,10 @@ mod tests {
     }
 
     #[test]
-    fn an_outdated_report_admits_one_write_that_fits_into_the_reported_space() {
+    fn an_idle_osd_gets_one_write_that_fits_into_the_reported_space() {
         let (mut space, later) = (with_report(-1 - 40), Duration::from_secs(6));
         assert!(!space.fits(NOW, 2, 1 << 20, RESERVE));
+        space.reported_with_lease(later, 2, Some(-1 - 40));
         assert!(space.fits(later, 2, 16 << 20, RESERVE));
         assert!(!space.fits(later, 2, 17 << 20, RESERVE));
         space.sent(2, PG, 1 << 20);

@@ -39,6 +39,10 @@ pub trait SimStore {
     fn damage_block(&mut self, _coll: Coll, oid: &GHObject, _off: u64) {
         panic!("this store does not know where the blocks of {oid} are");
     }
+    /// Leaves so many bytes free, as other users of a file system do. Only the model store can.
+    fn set_free_space(&mut self, _bytes: u64) {
+        panic!("this store has a fixed size");
+    }
     /// Whether an object is known to be corrupt.
     fn is_corrupt(&self, _coll: Coll, _oid: &GHObject) -> bool {
         false
@@ -138,6 +142,13 @@ impl SimStore for ModelDisk {
         for store in [&mut self.visible, &mut self.durable] {
             store.make_block_unreadable(coll, oid, off).expect("the object is durable");
         }
+    }
+
+    fn set_free_space(&mut self, bytes: u64) {
+        let size = self.visible.statfs().stored + bytes;
+        self.visible.set_size(size);
+        self.durable.set_size(size);
+        self.has_size = true;
     }
 
     fn is_corrupt(&self, coll: Coll, oid: &GHObject) -> bool {

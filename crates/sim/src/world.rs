@@ -232,6 +232,12 @@ impl World {
         self.corrupt_in(host, &|_, _| Damage::Flawed);
     }
 
+    /// Other programs take or free space on a host's disk.
+    pub fn set_free_space(&mut self, host: HostId, bytes: u64) {
+        self.note_of(host, &format!("has {bytes} bytes free"));
+        self.hosts[host].disk.set_free_space(bytes);
+    }
+
     pub(crate) fn damage_block(&mut self, host: HostId, coll: Coll, oid: &types::GHObject, off: u64) {
         self.note_of(host, &format!("{oid} has a bad block at {off}"));
         self.hosts[host].disk.damage_block(coll, oid, off);

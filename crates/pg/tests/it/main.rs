@@ -259,6 +259,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["free_space", osd, mib] => {
             c.with_pg(num(osd), |_, env| env.space.set_local((num(mib) as u64) << 20, 1 << 40));
         }
+        ["recheck_space"] => c.with_pg(primary, pg::Pg::recheck_space),
         ["pool_full", on] => {
             let full = types::pool::flag::FULL;
             let set = |flags: u64| if *on == "on" { flags | full } else { flags & !full };
@@ -616,6 +617,7 @@ cases!(
     old_copy,
     shared_blocks,
     pipelining,
+    space,
     splitting,
     lease,
     lost,

@@ -69,6 +69,44 @@ fn a_full_cluster_loses_nothing_and_goes_on_when_objects_are_deleted() {
     run(1);
 }
 
+/// Large disks, on which clients have not written yet. osd.2 leads no PG.
+fn idle_cluster(depth: usize) -> Cluster {
+    let mix =
+        Mix { objects: 400, bytes: 100_000, depth, think: Duration::from_millis(2), fills: true, ..Mix::default() };
+    let mut c = Cluster::new(4, &Plan { model_disks: true, mix, ..Plan::default() });
+    c.wait_up(3);
+    c.command(&json!({"prefix": "osd primary-affinity", "id": 2, "weight": 0.0}));
+    c.create_pool(8);
+    c.wait_clean();
+    c
+}
+
+#[test]
+fn writes_continue_when_a_replica_has_space_again_though_no_map_showed_it_full() {
+    let mut c = idle_cluster(2);
+    c.more_writes(10);
+    c.world.crash(c.mons[0]);
+    c.world.set_free_space(c.osds[2], 20 << 20);
+    until_it_waits(&mut c);
+    c.world.set_free_space(c.osds[2], 10 << 30);
+    c.more_writes(50);
+    c.start_all();
+    c.settle();
+}
+
+#[test]
+fn the_first_burst_of_writes_does_not_overfill_a_replica() {
+    let mut c = idle_cluster(200);
+    c.world.set_free_space(c.osds[2], 12 << 20);
+    c.run(10);
+    // Its first reply comes after all writes could have been sent.
+    c.world.pause(c.osds[2], Duration::from_secs(3));
+    c.load(true);
+    c.run(5);
+    c.world.set_free_space(c.osds[2], 10 << 30);
+    c.settle();
+}
+
 #[test]
 fn a_pool_at_its_quota_waits_for_deletions_or_a_larger_quota() {
     let mut c = cluster(2, None);
