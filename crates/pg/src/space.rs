@@ -6,7 +6,7 @@
 //! everywhere in addition to those in flight. Other writes wait; small ones and those that free space are admitted.
 //!
 //! Invariant: the writes that all primaries together have in flight to an OSD that reported its free space need less
-//! than that, because each primary uses only its share.
+//! than that, because each primary uses only its share. The exception is the first write after `IDLE_AFTER`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,8 +63,6 @@ pub struct PeerSpace {
     local_size: u64,
     /// The last report of each OSD that is low on space.
     reports: SortedMap<OsdId, SpaceReport>,
-    /// The OSDs that also report without writes.
-    reporting: SortedSet<OsdId>,
     /// The OSDs that are full according to the map.
     full: SortedSet<OsdId>,
     /// Bytes of writes that are not committed yet.
@@ -79,7 +77,6 @@ impl Default for PeerSpace {
             local_free: u64::MAX,
             local_size: u64::MAX,
             reports: SortedMap::new(),
-            reporting: SortedSet::new(),
             full: SortedSet::new(),
             in_flight: SortedMap::new(),
             primaries: 1,
@@ -101,14 +98,13 @@ impl PeerSpace {
         HARD_RESERVE.min(self.local_size / HARD_RESERVE_DIVISOR)
     }
 
-    /// Forgets the reports of OSDs that are gone, or that are no longer full and would not say so. A report stays valid while
-    /// its OSD is down.
+    /// Forgets the reports of OSDs that are gone or no longer full. A report stays valid while its OSD is down.
     pub fn new_map(&mut self, map: &OsdMap) {
         self.primaries = map.num_up_osds() as u64;
         let is_full = |osd: OsdId| map.state(osd) & osd_state::FULL != 0;
         let was_full = std::mem::take(&mut self.full);
-        let is_outdated = |osd: OsdId| was_full.contains(&osd) && !is_full(osd) && !self.reporting.contains(&osd);
-        self.reports.retain(|osd, _| map.exists(*osd) && !map.is_destroyed(*osd) && !is_outdated(*osd));
+        self.reports
+            .retain(|osd, _| map.exists(*osd) && !map.is_destroyed(*osd) && (is_full(*osd) || !was_full.contains(osd)));
         self.full = (0..map.max_osd()).filter(|osd| is_full(*osd)).collect();
     }
 
@@ -136,11 +132,7 @@ impl PeerSpace {
 
     /// The report that came with the acknowledgement of a lease. Older versions send none.
     pub(crate) fn reported_with_lease(&mut self, now: Duration, osd: OsdId, report: Option<i32>) {
-        let Some(report) = report else {
-            self.reporting.remove(&osd);
-            return;
-        };
-        self.reporting.insert(osd);
+        let Some(report) = report else { return };
         self.reported(self.reports.get(&osd).map_or(now, |last| last.at), osd, report);
     }
 
@@ -383,10 +375,7 @@ mod tests {
         }
         space.new_map(&map(up));
         assert!(space.fits(NOW, 2, 4 << 20, RESERVE), "it is no longer full");
-        space.reported_with_lease(NOW, 2, Some(-1));
-        space.new_map(&map(full));
-        space.new_map(&map(up));
-        assert!(!space.fits(NOW, 2, 4 << 20, RESERVE), "this version will say how much it has");
+        space.reported(NOW, 2, -1);
         space.new_map(&map(osd_state::EXISTS | osd_state::DESTROYED));
         assert!(space.fits(NOW, 2, 4 << 20, RESERVE));
     }
