@@ -70,11 +70,6 @@ impl Maintenance {
         Self { kinds, undo: Vec::new() }
     }
 
-    /// For scenarios with copies. One whose source is unavailable keeps its object locked, which rightly holds up backfill.
-    pub fn allow_busy_pgs(&mut self) {
-        self.kinds.retain(|kind| *kind != Kind::Calm);
-    }
-
     /// From now on, pools keep their size.
     pub fn keep_size(&mut self) {
         self.kinds.retain(|kind| *kind != Kind::Size);

@@ -281,9 +281,6 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     if shape.is_long() {
         faults.keep_clocks_of_clients();
     }
-    if extras.copies {
-        maintenance.iter_mut().for_each(Maintenance::allow_busy_pgs);
-    }
     let mut sick = None;
     if let Shape::Sick(victims) = shape {
         sick = Some(SickDisk::new(c, rng, victims));
