@@ -174,7 +174,7 @@ def full_with_copy(program: str, kind: str) -> None:
         names = write(c, 'a', 80)
         if kind == 'btrfs':
             call('btrfs', 'subvolume', 'snapshot', '-r', fs.path, fs.path / 'copy')
-        elif kind == 'xfs':
+        else:
             for osd in c.osds():
                 call('cp', '--reflink=always', Path(c.dir, osd, 'store/block'), fs.path / osd)
         remove(c, names)
@@ -196,6 +196,9 @@ def main() -> int:
             print(f'skipped {kind}: it needs mkfs.{kind} and `modprobe {kind}`')
             continue
         for name in args.only:
+            if (name, kind) == ('full_with_copy', 'ext4'):
+                print(f'skipped {name} on {kind}: its files share no blocks')
+                continue
             start, result = time.monotonic(), 'ok'
             try:
                 SCENARIOS[name](args.spirula, kind)

@@ -262,6 +262,11 @@ impl Allocator {
         self.never_written.saturating_sub(self.used() + self.holes.len())
     }
 
+    /// Whether a block is one of them.
+    pub fn is_spare(&self, block: Phys) -> bool {
+        block < self.never_written && !self.used.contains(block) && !self.holes.contains(block)
+    }
+
     /// The least that [`Self::spare`] has been since the last call.
     pub fn take_spare_min(&mut self) -> u64 {
         std::mem::replace(&mut self.spare_min, u64::MAX).min(self.spare())

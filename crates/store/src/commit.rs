@@ -576,7 +576,7 @@ impl Committer {
             if now >= next_check {
                 self.shared.check_for_snapshots();
                 // It can be slow on a file system with many snapshots.
-                next_check = now + Duration::from_secs(1) + 100 * now.elapsed();
+                next_check = now + 100 * now.elapsed();
             }
             if self.checkpoint()? {
                 continue;

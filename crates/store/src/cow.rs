@@ -1,14 +1,13 @@
 //! File systems that copy on write.
 //!
 //! The store counts on overwriting its free blocks in place. So it turns copy-on-write off for its files on Btrfs. While a
-//! snapshot or a reflink copy shares them, overwriting takes new space anyway, on XFS too: free blocks then do not count as
-//! available, and are all [returned](crate::holes).
+//! snapshot or a reflink copy shares them, overwriting takes new space anyway, on XFS too: such free blocks do not count as
+//! available, and while there are any, all free blocks are [returned](crate::holes).
 
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
 
 use std::fs::File;
 use std::mem::MaybeUninit;
-use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -17,20 +16,24 @@ use crate::onode::BLOCK;
 use crate::state::Shared;
 
 /// In how many places of `block` sharing is looked for. Listing all of its extents could take minutes.
-const SAMPLES: u64 = 32;
+const SAMPLES: u64 = 128;
 /// What `chattr +C` sets.
 const FS_NOCOW_FL: libc::c_int = 0x0080_0000;
 
 impl Shared {
-    /// Finds out whether a snapshot or a copy shares `block`.
+    /// Estimates how much of the free space in `block` a snapshot or a copy shares.
     pub fn check_for_snapshots(&self) {
         if self.devices.layout.is_raw() {
             return;
         }
-        let stride = self.read_state().alloc.lock().never_written() * BLOCK / SAMPLES;
-        // Not at the very beginning, where even a snapshot of the empty store would show.
-        let found = (0..SAMPLES).any(|n| self.devices.block.is_shared(n * stride + stride / 2..(n + 1) * stride));
-        if !self.has_snapshot.swap(found, Ordering::Relaxed) && found {
+        let alloc = self.read_state().alloc.clone();
+        let end = alloc.lock().never_written();
+        let samples = (0..SAMPLES).map(|n| end * (2 * n + 1) / (2 * SAMPLES));
+        let spare = samples.filter(|block| alloc.lock().is_spare(*block));
+        let found = spare.filter(|block| self.devices.block.is_shared(block * BLOCK)).count() as u64;
+        // Twice as much, because promising too much makes even deletions wait.
+        let bytes = 2 * found * (end * BLOCK / SAMPLES);
+        if self.free_in_snapshots.swap(bytes, Ordering::Relaxed) == 0 && bytes > 0 {
             let disk = &self.disk;
             tracing::info!("{disk} shares space with a snapshot or a copy: deleting data that both have frees nothing");
         }
@@ -85,11 +88,11 @@ struct Fiemap {
     extent_reserved: [u32; 3],
 }
 
-/// Whether the first extent in a range of a file is shared; `false` if the file system does not tell.
-pub fn is_shared(file: &File, range: Range<u64>) -> bool {
+/// Whether the block at this offset of a file is shared; `false` if the file system does not tell.
+pub fn is_shared(file: &File, off: u64) -> bool {
     const FS_IOC_FIEMAP: u32 = 0xc020_660b;
     const FIEMAP_EXTENT_SHARED: u32 = 0x2000;
-    let mut map = Fiemap { start: range.start, length: range.end - range.start, extent_count: 1, ..Fiemap::default() };
+    let mut map = Fiemap { start: off, length: BLOCK, extent_count: 1, ..Fiemap::default() };
     // SAFETY: the kernel reads the header of `map`, and writes that and at most `extent_count` extents. The descriptor is open
     // as long as `file` is. (Test: `full_with_copy` in tests/clients/file_systems.py.)
     let result = unsafe { libc::ioctl(file.as_raw_fd(), FS_IOC_FIEMAP as _, &raw mut map) };

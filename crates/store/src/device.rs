@@ -61,8 +61,8 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn data_ranges(&self) -> Option<Vec<Range<u64>>> {
         None
     }
-    /// Whether the first data in this range of a file shares its space with a snapshot or another file.
-    fn is_shared(&self, _range: Range<u64>) -> bool {
+    /// Whether the block at this offset of a file shares its space with a snapshot or another file.
+    fn is_shared(&self, _off: u64) -> bool {
         false
     }
     /// Begins to write out what the page cache holds of a range, so that the next sync has less to do.
@@ -454,8 +454,8 @@ impl BlockDevice for FileDevice {
         volume::data_ranges(&self.file)
     }
 
-    fn is_shared(&self, range: Range<u64>) -> bool {
-        cow::is_shared(&self.file, range)
+    fn is_shared(&self, off: u64) -> bool {
+        cow::is_shared(&self.file, off)
     }
 
     fn start_writing_out(&self, off: u64, len: u64) {

@@ -44,7 +44,7 @@ impl Shared {
             Layout::Files => {
                 let free = self.read_state().alloc.clone();
                 let used = free.lock().used() * BLOCK;
-                let kept = match self.has_snapshot.load(Ordering::Relaxed) {
+                let kept = match self.free_in_snapshots.load(Ordering::Relaxed) > 0 {
                     true => 0,
                     // Even if others take all that is returned, the OSD is only about four fifths full.
                     false => 2 * reserve(self.size) + (used + self.devices.kv.len()) / 4,

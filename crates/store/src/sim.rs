@@ -403,10 +403,8 @@ impl BlockDevice for SimDevice {
         Ok(true)
     }
 
-    fn is_shared(&self, range: Range<u64>) -> bool {
-        let inner = locked(&self.inner);
-        let first = inner.now.pages.range(range.start / PAGE as u64..range.end.div_ceil(PAGE as u64)).next();
-        first.is_some_and(|(page, _)| inner.shared.contains(page))
+    fn is_shared(&self, off: u64) -> bool {
+        locked(&self.inner).shared.contains(&(off / PAGE as u64))
     }
 
     fn data_ranges(&self) -> Option<Vec<Range<u64>>> {

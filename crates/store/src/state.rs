@@ -4,7 +4,7 @@
 //! `submit` when it must read metadata or the rest of a block.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use os::{Coll, ReadError, Statfs};
@@ -188,8 +188,8 @@ pub struct Shared {
     pub failed: OnceLock<String>,
     pub cache_credit: CacheCredit,
     pub hole_puncher: HolePuncher,
-    /// A snapshot or a copy shares the file `block`; see [`crate::cow`].
-    pub has_snapshot: AtomicBool,
+    /// Bytes of free blocks that a snapshot or a copy shares; see [`crate::cow`].
+    pub free_in_snapshots: AtomicU64,
     /// Counts large writes, for [`Self::choose_cached`].
     large_writes: AtomicU32,
     /// As last set by [`Self::set_cache_bytes`], or 0.
@@ -213,7 +213,7 @@ impl Shared {
             failed: OnceLock::new(),
             cache_credit: CacheCredit::default(),
             hole_puncher: HolePuncher::default(),
-            has_snapshot: AtomicBool::new(false),
+            free_in_snapshots: AtomicU64::new(0),
             large_writes: AtomicU32::new(0),
             cache_bytes: AtomicUsize::new(0),
         }
@@ -327,9 +327,7 @@ impl Shared {
         let used = allocated + internal_metadata + reserve(self.size);
         let (mut total, mut available) = (self.size, self.size.saturating_sub(used));
         if let Some(mut space) = self.space() {
-            if self.has_snapshot.load(Ordering::Relaxed) {
-                space.data = space.data.min(allocated);
-            }
+            space.data -= self.free_in_snapshots.load(Ordering::Relaxed).min(space.data.saturating_sub(allocated));
             total = total.min(space.total);
             available = if space.is_full { 0 } else { available.min(space.left(allocated)).min(total) };
         }

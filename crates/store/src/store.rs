@@ -248,7 +248,6 @@ impl Store {
             // The store is as it was. What is wrong with it, if anything, is found when it is opened.
             tracing::warn!("{}: its metadata stays in the old format: {error}", dir.display());
         }
-        crate::cow::warn_if_on(dir);
         // The same holds for the converted file.
         File::open(dir)?.sync_all()?;
         let devices = open_existing(dir, Access::Write)?;
@@ -259,6 +258,7 @@ impl Store {
             tracing::warn!("{}: the format in `superblock` could not be raised: {error}", dir.display());
             store.reader.shared.packer.forbid();
         }
+        crate::cow::warn_if_on(dir);
         store._lock = Some(lock);
         Ok(store)
     }

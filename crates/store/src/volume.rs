@@ -289,8 +289,8 @@ impl BlockDevice for WaitForSpace {
         self.below.data_ranges()
     }
 
-    fn is_shared(&self, range: Range<u64>) -> bool {
-        self.below.is_shared(range)
+    fn is_shared(&self, off: u64) -> bool {
+        self.below.is_shared(off)
     }
 
     fn start_writing_out(&self, off: u64, len: u64) {

@@ -73,6 +73,21 @@ fn with_a_snapshot_of_its_file_a_store_promises_only_what_the_file_system_has() 
 }
 
 #[test]
+fn free_blocks_that_a_snapshot_does_not_share_stay_available() {
+    let (disk, space) = SimDisk::within(60 << 20);
+    let store = crate::gen_txn::open(&disk).unwrap();
+    commit(&store, [first_txn()].into_iter().chain((0..80).map(write)));
+    disk.block.snapshot();
+    commit(&store, (80..160).map(write).chain((80..160).map(remove)));
+    store.close().unwrap();
+    let store = crate::gen_txn::open(&disk).unwrap();
+    space.set_used_by_others(u64::MAX);
+    let fit = store.statfs().available / OBJECT as u64;
+    assert!(fit > 70, "{fit} objects");
+    commit(&store, (2000..2000 + fit).map(write));
+}
+
+#[test]
 fn no_crash_needs_what_has_become_a_hole() {
     let (mut disk, mut rng, mut model, mut returned) = (SimDisk::new(), Rng(3), MemStore::new(), 0);
     let mut store = open(&disk, &superblock());
