@@ -33,6 +33,10 @@ pub fn run(seed: u64) -> CopyWork {
 
 #[test]
 fn a_copy_is_one_state_of_its_source_and_complete() {
-    let work = run(1);
-    assert!(work.copies > 50 && work.copies_of_snaps > 5 && work.refused > 0 && work.twins > 20, "{work:?}");
+    // About every other seed has a copy that is refused.
+    let was_refused = (1..=12).map(run).any(|work| {
+        assert!(work.copies > 50 && work.copies_of_snaps > 5 && work.twins > 20, "{work:?}");
+        work.refused > 0
+    });
+    assert!(was_refused, "no source changed while it was copied");
 }
