@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use store::{KvError, OpenError, Superblock, SuperblockError};
+use store::{KvError, OpenError, Superblock, SuperblockError, WalError};
 use types::{Uuid, error_chain};
 
 use crate::dir::{ClusterDir, Daemon};
@@ -124,6 +124,9 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         | OpenError::EmptyFile(_)
         | OpenError::TruncatedLog { .. } => {
             format!("{at}: {error}; restore the file, or {}", replace_store(dir, daemon))
+        }
+        OpenError::Wal(e @ (WalError::Foreign | WalError::OldLog | WalError::OldMetadata)) => {
+            format!("{at}: {e}; nothing was changed; put back the right one, or {}", replace_store(dir, daemon))
         }
         _ => format!("{at}: {}; `spirula store repair --dir {}` says what helps", error_chain(error), data.display()),
     }

@@ -31,6 +31,7 @@ mod crc;
 mod device;
 mod direct_writes;
 mod discard;
+pub mod durable;
 mod extent;
 mod fsck;
 mod holes;

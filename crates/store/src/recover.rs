@@ -1,13 +1,14 @@
 //! What opening a store does: replays the log, and computes from the rows what is kept in memory.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 
 use os::Coll;
 
 use crate::alloc::{Allocator, Phys, Run};
+use crate::bitmap::Bitmap;
 use crate::chunk_map::CountedOwners;
 use crate::device::{Access, Devices};
 use crate::key;
@@ -65,10 +66,12 @@ fn replay(
     if mark.wal_pos % superblock.wal_ring > devices.wal.len() {
         return Err(OpenError::TruncatedLog { len: devices.wal.len(), mark: mark.wal_pos % superblock.wal_ring });
     }
-    let mut wal = Wal::new(devices.wal.clone(), superblock.wal_ring, superblock.tag(), mark);
+    let from_mark = || Wal::new(devices.wal.clone(), superblock.wal_ring, superblock.tag(), mark);
+    let (mut wal, end) = (from_mark(), superblock.size / BLOCK);
     let mut replayed = Overlay::default();
     let mut spilled_to: Vec<Run> = Vec::new();
-    let mut written = Ok(());
+    let mut freed = Bitmap::default();
+    // Nothing is written until the whole log has been checked.
     wal.replay(|txn, record| {
         // The batch at the mark may begin with transactions that the checkpoint contains. Their blocks may have been
         // reused since.
@@ -78,27 +81,29 @@ fn replay(
         let meta = match record.meta()? {
             Meta::Inline(meta) => meta,
             Meta::Spilled(spilled) => {
-                let meta = spilled.read(&*devices.block, superblock.size / BLOCK).map_err(ReplayError::SpilledMeta)?;
+                let meta = spilled.read(&*devices.block, end).map_err(ReplayError::SpilledMeta)?;
                 spilled_to.extend(spilled.runs);
                 meta
             }
         };
+        let before = (replayed.taken.len(), replayed.freed.len());
         replayed.next_id = decode_meta(meta, &mut replayed)?;
         replayed.last_txn = txn;
+        // Only a checkpoint lets a block be used again.
+        let blocks = |&(first, n): &Run| first.min(end)..first.saturating_add(n).min(end);
+        if replayed.taken[before.0..].iter().flat_map(blocks).any(|block| freed.contains(block)) {
+            return Err(ReplayError::OldMetadata);
+        }
+        replayed.freed[before.1..].iter().for_each(|run| _ = freed.change(blocks(run), true));
         for piece in record.pieces {
-            let fits = piece.phys.saturating_add(piece.blocks) <= superblock.size / BLOCK
-                && piece.data.len() as u64 <= piece.blocks * BLOCK;
-            if !fits {
+            if piece.phys.saturating_add(piece.blocks) > end || piece.data.len() as u64 > piece.blocks * BLOCK {
                 return Err(denc::DecodeError::Invalid { what: "block in the log", value: piece.phys }.into());
-            }
-            if written.is_ok() {
-                written = piece.write_to(&*devices.block);
             }
         }
         Ok(())
     })?;
-    written?;
     if replayed.last_txn > 0 {
+        write_pieces(devices, from_mark(), mark.applied_txn + 1..wal.next_txn())?;
         devices.block.sync()?;
         // The process that extended the log may have ended before it synced it, but the new mark must lie within it.
         devices.wal.sync()?;
@@ -110,6 +115,21 @@ fn replay(
         wal.trim(mark);
     }
     Ok(wal)
+}
+
+/// Writes the data that these transactions have in the log to its place.
+fn write_pieces(devices: &Devices, mut wal: Wal, txns: Range<u64>) -> Result<(), OpenError> {
+    let mut written = Ok(());
+    wal.read_records(|txn, record| {
+        if txns.contains(&txn) && written.is_ok() {
+            written = record.pieces.iter().try_for_each(|piece| piece.write_to(&*devices.block));
+        }
+        Ok(())
+    })?;
+    if wal.next_txn() != txns.end {
+        return Err(OpenError::Recovery("the log was different when it was read again".to_owned()));
+    }
+    Ok(written?)
 }
 
 /// What is kept in memory about the blocks and objects of a store.

@@ -15,6 +15,7 @@ use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
 use crate::convert::convert;
 use crate::device::{Access, Devices, Layout};
+use crate::durable;
 use crate::holes;
 use crate::kv::{self, KvError, Table};
 use crate::onode::BLOCK;
@@ -117,29 +118,39 @@ pub struct Store {
     _lock: Option<File>,
 }
 
+/// Whether the files in a folder cannot be from an interrupted `mkfs`, which creates the log before it extends the others, and
+/// leaves it empty.
+fn has_been_used(dir: &Path) -> std::io::Result<bool> {
+    let len = |name: &str| match fs::metadata(dir.join(name)) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        found => found.map(|file| Some(file.len())),
+    };
+    Ok(len("wal")?.or(len("block")?.max(len("kv")?)).is_some_and(|len| len > 0))
+}
+
 impl Store {
     /// Creates a store in `dir`, which may exist. `meta` can be read back with [`Store::meta`].
     ///
     /// # Errors
     /// [`OpenError::Exists`] if there is one; it is not changed.
     pub fn mkfs(dir: &Path, geometry: &Geometry, meta: SortedMap<String, String>) -> Result<(), OpenError> {
-        fs::create_dir_all(dir)?;
+        durable::create_dir_all(dir)?;
         let _lock = superblock::lock(dir)?;
         if dir.join("superblock").exists() || raw::is_linked(dir) {
             return Err(OpenError::Exists);
         }
-        // Only transactions write to the log, so this is no leftover of an interrupted `mkfs`.
-        if fs::metadata(dir.join("wal")).is_ok_and(|wal| wal.len() > 0) {
+        if has_been_used(dir)? {
             return Err(OpenError::MissingSuperblock);
         }
         // Files of an interrupted attempt.
-        for name in ["block", "wal", "kv"] {
+        for name in ["block", "kv", "wal"] {
             match fs::remove_file(dir.join(name)) {
                 Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e.into()),
                 _ => {}
             }
         }
         let devices = Devices::open_files(dir, Access::Create)?;
+        durable::sync_parent(&dir.join("wal"))?;
         devices.block.set_len(geometry.size)?;
         devices.block.sync()?;
         kv::open(devices.kv.clone(), 0)?;
@@ -157,7 +168,7 @@ impl Store {
         uuid: Uuid,
         meta: SortedMap<String, String>,
     ) -> Result<(), OpenError> {
-        fs::create_dir_all(dir)?;
+        durable::create_dir_all(dir)?;
         let _lock = superblock::lock(dir)?;
         if dir.join("superblock").exists() || raw::is_linked(dir) && Superblock::read(dir).is_ok() {
             return Err(OpenError::Exists);

@@ -60,6 +60,12 @@ pub enum WalError {
          after it is intact, so going on would lose acknowledged writes"
     )]
     Damaged { at: u64, expected: u64, later: u64 },
+    #[error("the log belongs to another store")]
+    Foreign,
+    #[error("the log is older than the metadata, as if it came from a backup or a snapshot")]
+    OldLog,
+    #[error("the metadata is older than the log, as if it came from a backup or a snapshot")]
+    OldMetadata,
     #[error("transaction {txn} in the log is intact, but malformed")]
     Malformed { txn: u64, source: DecodeError },
     #[error("the changes of transaction {txn}, which are stored outside the log, cannot be read")]
@@ -72,6 +78,8 @@ pub enum ReplayError {
     Malformed(DecodeError),
     /// Its changes are stored outside the log, and cannot be read.
     SpilledMeta(io::Error),
+    /// It was written after a checkpoint that the metadata lacks.
+    OldMetadata,
 }
 
 impl From<DecodeError> for ReplayError {
@@ -81,6 +89,8 @@ impl From<DecodeError> for ReplayError {
 }
 
 struct Header {
+    tag: u64,
+    pos: u64,
     first_txn: u64,
     count: u32,
     body_len: u32,
@@ -148,8 +158,35 @@ impl Wal {
         Self { file, tag, head: pos, tail: pos, to_come: 0, next_txn, batches: VecDeque::new(), block: None }
     }
 
+    /// Passes all records after the mark to `each`, in order, and checks that the log ends with them.
+    pub fn replay(&mut self, each: impl FnMut(u64, Record) -> Result<(), ReplayError>) -> Result<(), WalError> {
+        self.check_round()?;
+        self.read_records(each)?;
+        self.refuse_if_anything_follows()
+    }
+
+    /// Checks that the log and the mark belong together. The batch at the beginning of the file tells the log's round, unless
+    /// it is torn or unreadable. The mark is never more than one ring behind it, nor in a later round.
+    fn check_round(&self) -> Result<(), WalError> {
+        let mut raw = [0; HEADER];
+        if self.file.device.len() >= HEADER as u64 {
+            self.read_what_is_readable(0, &mut raw);
+        }
+        let Some(header) = self.parse_any_header(&raw) else { return Ok(()) };
+        let error = match header {
+            Header { tag, .. } if tag != self.tag => WalError::Foreign,
+            Header { pos, .. } if self.tail.saturating_sub(pos) > self.file.ring => WalError::OldLog,
+            Header { pos, .. } if pos.saturating_sub(self.tail) > self.file.ring => WalError::OldMetadata,
+            _ => return Ok(()),
+        };
+        if matches!(self.read_body(0, &header, raw), Ok(Some(_))) { Err(error) } else { Ok(()) }
+    }
+
     /// Passes all records after the mark to `each`, in order, up to the last intact batch.
-    pub fn replay(&mut self, mut each: impl FnMut(u64, Record) -> Result<(), ReplayError>) -> Result<(), WalError> {
+    pub fn read_records(
+        &mut self,
+        mut each: impl FnMut(u64, Record) -> Result<(), ReplayError>,
+    ) -> Result<(), WalError> {
         loop {
             let expected = self.next_txn;
             let round_end = (self.head / self.file.ring + 1) * self.file.ring;
@@ -163,6 +200,7 @@ impl Wal {
                 let failed = |e| match e {
                     ReplayError::Malformed(source) => WalError::Malformed { txn, source },
                     ReplayError::SpilledMeta(source) => WalError::SpilledMeta { txn, source },
+                    ReplayError::OldMetadata => WalError::OldMetadata,
                 };
                 let record = Record::read(&mut d).map_err(|e| failed(e.into()))?;
                 each(txn, record).map_err(failed)?;
@@ -171,7 +209,7 @@ impl Wal {
             self.next_txn += u64::from(header.count);
             self.head = pos + batch_len(header.body_len as usize);
         }
-        self.refuse_if_anything_follows()
+        Ok(())
     }
 
     fn read_header(&self, pos: u64) -> Result<Option<(Header, [u8; HEADER])>, WalError> {
@@ -186,12 +224,19 @@ impl Wal {
 
     /// The header, if it is one for this position; its checksum is not verified.
     fn parse_header(&self, raw: &[u8], pos: u64) -> Option<Header> {
+        self.parse_any_header(raw).filter(|header| header.tag == self.tag && header.pos == pos)
+    }
+
+    fn parse_any_header(&self, raw: &[u8]) -> Option<Header> {
         let u64_at = |i: usize| u64::from_le_bytes(raw[i..i + 8].try_into().expect("8 bytes"));
         let u32_at = |i: usize| u32::from_le_bytes(raw[i..i + 4].try_into().expect("4 bytes"));
-        let ours = u64_at(0) == MAGIC && u64_at(8) == self.tag && u64_at(16) == pos;
-        let header = Header { first_txn: u64_at(24), count: u32_at(32), body_len: u32_at(36) };
+        if u64_at(0) != MAGIC {
+            return None;
+        }
+        let (tag, pos) = (u64_at(8), u64_at(16));
+        let header = Header { tag, pos, first_txn: u64_at(24), count: u32_at(32), body_len: u32_at(36) };
         let fits = pos % self.file.ring + HEADER as u64 + u64::from(header.body_len) <= self.file.ring;
-        (ours && fits && header.count > 0).then_some(header)
+        (fits && header.count > 0).then_some(header)
     }
 
     /// The batch at `pos` if it is intact and starts with transaction `first`.

@@ -12,7 +12,7 @@ use types::{GHObject, HObject, Uuid, op_flag};
 use crate::gen_txn::{Rng, apply_both, contents, first_txn, options, txn};
 
 /// A folder that goes away with the test.
-struct Dir(PathBuf);
+pub struct Dir(pub PathBuf);
 
 impl Dir {
     fn new(name: &str) -> Self {
@@ -207,6 +207,18 @@ fn a_second_opener_an_empty_folder_and_a_second_mkfs_get_one_clear_line() {
     assert!(matches!(fsck(&nothing).as_slice(), [f] if f.0.starts_with("there is no store in this folder")));
     let again = Store::mkfs(&dir.0, &Geometry::new(Uuid::default(), 1 << 30), SortedMap::new());
     assert!(matches!(again, Err(OpenError::Superblock(SuperblockError::InUse))));
+}
+
+#[test]
+fn a_store_that_was_copied_in_part_is_not_taken_for_an_interrupted_mkfs() {
+    let dir = Dir::new("partial");
+    let mkfs_without = |names: &[&str]| {
+        names.iter().for_each(|name| std::fs::remove_file(dir.0.join(name)).unwrap());
+        Store::mkfs(&dir.0, &Geometry::new(Uuid::default(), 64 << 20), SortedMap::new())
+    };
+    mkfs_without(&["superblock"]).unwrap();
+    assert!(matches!(mkfs_without(&["superblock", "wal"]), Err(OpenError::MissingSuperblock)));
+    assert!(matches!(mkfs_without(&["kv"]), Err(OpenError::MissingSuperblock)));
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod full;
 mod full_of_metadata;
 mod gen_txn;
 mod holes;
+mod mixed_files;
 mod model;
 mod old_format;
 mod raw;

@@ -1,0 +1,75 @@
+//! A store with one file from a backup, or from another store, is refused before anything is written.
+
+use os::{Coll, Transaction, TxOp};
+use store::{Geometry, Store, fsck};
+use types::{HObject, Uuid};
+
+use crate::files::Dir;
+use crate::gen_txn::options;
+
+const RING: usize = 2 << 20;
+/// Written to the log, and past it.
+const SMALL: usize = 16 << 10;
+const LARGE: usize = 64 << 10;
+
+fn new(name: &str, uuid: u8) -> Dir {
+    let dir = Dir(std::env::temp_dir().join(format!("spirula-mixed-{}-{name}", std::process::id())));
+    let geometry = Geometry { uuid: Uuid([uuid; 16]), size: 32 << 20, wal_ring: RING as u64 };
+    Store::mkfs(&dir.0, &geometry, Default::default()).unwrap();
+    run(&dir, &[TxOp::MkColl { coll: Coll::Meta, bits: 0 }, write(SMALL)]).close().unwrap();
+    dir
+}
+
+fn write(len: usize) -> TxOp {
+    let data = vec![(len >> 10) as u8; len].into();
+    TxOp::Write { coll: Coll::Meta, oid: HObject::default().into(), off: 0, data, fadvise: 0 }
+}
+
+fn run(dir: &Dir, ops: &[TxOp]) -> Store {
+    let store = Store::open_unthreaded(&dir.0, options()).unwrap();
+    for op in ops {
+        store.submit(1, &Transaction { ops: vec![op.clone()] }).unwrap();
+        store.commit_step().unwrap();
+    }
+    store
+}
+
+fn read(dir: &Dir, name: &str) -> Vec<u8> {
+    std::fs::read(dir.0.join(name)).unwrap()
+}
+
+/// Why the store does not open with this file. With its own, it is intact afterwards.
+fn refusal(dir: &Dir, name: &str, other: &[u8]) -> String {
+    let own = read(dir, name);
+    std::fs::write(dir.0.join(name), other).unwrap();
+    let opened = Store::open_unthreaded(&dir.0, options()).map(drop);
+    std::fs::write(dir.0.join(name), own).unwrap();
+    assert_eq!(fsck(&dir.0), []);
+    opened.unwrap_err().to_string()
+}
+
+#[test]
+fn old_metadata_does_not_make_the_log_overwrite_newer_data() {
+    let dir = new("reused", 1);
+    let old = read(&dir, "kv");
+    for len in [SMALL, LARGE, LARGE] {
+        run(&dir, &[write(len)]).close().unwrap();
+    }
+    assert!(refusal(&dir, "kv", &old).contains("the metadata is older than the log"));
+}
+
+#[test]
+fn files_from_different_rounds_of_the_log_are_refused() {
+    let dir = new("rounds", 1);
+    let (kv, wal) = (read(&dir, "kv"), read(&dir, "wal"));
+    run(&dir, &vec![write(SMALL); 3 * RING / SMALL]).close().unwrap();
+    assert!(refusal(&dir, "kv", &kv).contains("the metadata is older than the log"));
+    let grown = [&wal[..], &vec![0; RING - wal.len()]].concat();
+    assert!(refusal(&dir, "wal", &grown).contains("the log is older than the metadata"));
+}
+
+#[test]
+fn the_log_of_another_store_does_not_pass_for_an_empty_one() {
+    let (dir, other) = (new("ours", 1), new("theirs", 2));
+    assert!(refusal(&dir, "wal", &read(&other, "wal")).contains("the log belongs to another store"));
+}
