@@ -263,6 +263,7 @@ impl Mon {
         self.reload_config();
         self.load_keys(cx);
         self.on_members(cx);
+        self.warn_of_other_address(cx);
         if self.log.members().len() == 1 {
             self.log.campaign();
         }

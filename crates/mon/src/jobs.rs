@@ -4,6 +4,9 @@
 //! until no proposal is in flight. For a client of another monitor there is a proxy session, so that handlers do not
 //! have to know where a request came from.
 //!
+//! Most commands about the OSD map share it with no other request, because an incremental has no order: it cannot mark an OSD up
+//! and then down, or free a pool's name and then use it.
+//!
 //! Requests may arrive again, at this leader or the next one. Commands and pool operations must not be carried out twice,
 //! so their answer is stored in the replicated state, by client and tid, in the same proposal as their changes. A repeated
 //! request gets the stored answer. (Ceph stores none: a repeated command has to find its work done.)
@@ -11,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use denc::{Decoder, Encoder};
-use messages::{Body, Message};
+use messages::{Body, Message, PoolOp};
 use node::{ConnId, Now, Peer};
 use quorum::{MemberId, Role};
 
@@ -135,6 +138,16 @@ impl Task {
         }
     }
 
+    fn needs_own_map(&self) -> bool {
+        match self {
+            Self::Command { command, .. } | Self::Admin(command) => command.needs_own_map(),
+            Self::Message { msg, .. } => {
+                matches!(&msg.body, Body::MPoolOp(m) if matches!(m.op, PoolOp::Create | PoolOp::Delete))
+            }
+            Self::Hello(_) | Self::Ids => false,
+        }
+    }
+
     fn reads_statistics(&self) -> bool {
         match self {
             Self::Command { command, .. } | Self::Admin(command) => command.reads_statistics(),
@@ -189,7 +202,8 @@ impl Mon {
     pub(crate) fn run_job(&mut self, cx: &mut Cx, job: Job) {
         let must_wait = !self.is_readable()
             || job.task.writes() && !self.is_writeable()
-            || job.task.reads_statistics() && self.awaits_statistics(cx.now);
+            || job.task.reads_statistics() && self.awaits_statistics(cx.now)
+            || job.task.writes() && !self.pending.admit(job.task.needs_own_map());
         if must_wait {
             return self.deferred.push_back(DeferredInput::Job(Box::new(job)));
         }

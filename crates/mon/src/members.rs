@@ -88,6 +88,18 @@ impl Mon {
         info.map_or_else(|| self.setup.listening.public.into(), |info| info.public_addrs)
     }
 
+    /// Otherwise nothing would say why the monitors do not find each other.
+    pub(crate) fn warn_of_other_address(&self, cx: &mut Cx) {
+        let (map, name, own) = (self.monmap(), &self.setup.name, self.setup.listening.public);
+        let Some(known) = map.mons.get(name).map(|info| &info.public_addrs) else { return };
+        if map.mons.len() > 1 && !known.0.iter().any(|addr| addr.sock == own.sock) {
+            let text = format!(
+                "mon.{name} listens at {own}, but its monitor map has {known}: if it finds no quorum, correct mon_addr"
+            );
+            cx.log(Level::Warn, text);
+        }
+    }
+
     /// Adopts the rank that the monitor map gives to this monitor.
     pub(crate) fn on_members(&mut self, cx: &mut Cx) {
         let rank = self.rank();

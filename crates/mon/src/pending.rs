@@ -23,6 +23,8 @@ pub struct Pending {
     pub changes: Vec<Change>,
     /// Changes of the OSD map.
     pub map: Option<PendingMap>,
+    /// A request that needs its own map has run, or is waiting.
+    is_exclusive: bool,
     /// Lines for the cluster log.
     pub log: Vec<ClogEntry>,
     pub waiters: Vec<Waiter>,
@@ -49,7 +51,17 @@ impl Pending {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.changes.is_empty() && self.map.as_ref().is_none_or(PendingMap::is_empty) && self.log.is_empty()
+        self.changes.is_empty() && !self.changes_map() && self.log.is_empty()
+    }
+
+    /// Whether a request may add to this proposal. Once one may not, nor may those behind it, which keeps their order.
+    pub fn admit(&mut self, needs_own_map: bool) -> bool {
+        self.is_exclusive |= needs_own_map;
+        !(self.is_exclusive && self.changes_map())
+    }
+
+    fn changes_map(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| !map.is_empty())
     }
 
     pub fn put(&mut self, space: Space, key: impl Into<String>, value: impl Into<Bytes>) {

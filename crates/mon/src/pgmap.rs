@@ -32,10 +32,10 @@ impl Mon {
 
     /// A command that the manager passes on to the monitor, because it changes the replicated state.
     pub(crate) fn mgr_request(&mut self, cx: &mut Cx, request: ToMonitor) {
-        if !self.is_writeable() {
+        let command = ParsedCommand::new(vec![request.cmd.clone()], request.input.clone());
+        if !self.is_writeable() || !self.pending.admit(command.needs_own_map()) {
             return self.deferred.push_back(DeferredInput::Mgr(request));
         }
-        let command = ParsedCommand::new(vec![request.cmd.clone()], request.input.clone());
         let (r, reply) = self.run_for_mgr(cx, &command);
         let msg = request.reply(r, reply.rs, &reply.data);
         self.reply(cx, r == 0, Waiter::Message { conn: request.client.conn, msg });

@@ -106,7 +106,10 @@ impl Osd {
         let Some(maps) = &self.maps else { return };
         let (me, map) = (self.setup.whoami, maps.current().clone());
         let is_up = map.is_up(me) && map.addrs(me).0.contains(&self.setup.listening.public);
+        // The flag stays in the map until the next process boots.
+        let must_stop = map.state(me) & osdmap::state::STOP != 0 && self.boot_epoch != 0;
         match self.state {
+            State::PreBoot | State::Booting { .. } | State::WaitingForHealthy if must_stop => self.stop_as_told(cx),
             State::PreBoot | State::Booting { .. } if is_up => {
                 self.state = State::Active;
                 if self.boot_epoch == 0 {
@@ -134,9 +137,8 @@ impl Osd {
                 }
                 self.heartbeats.forget();
                 self.close_osd_sessions(cx, &map);
-                if map.state(me) & osdmap::state::STOP != 0 {
-                    cx.log(Level::Info, format!("osd.{me} was told to stop (`ceph osd stop`)"));
-                    return cx.out.push(Output::Exit { code: 0 });
+                if must_stop {
+                    return self.stop_as_told(cx);
                 }
                 if let Some(why) = self.markdowns.note(cx.now.mono, &self.cfg) {
                     return self.stop_flapping(cx, why);
@@ -152,6 +154,11 @@ impl Osd {
             State::Stopping { .. } if !map.is_up(me) => self.exit(cx),
             State::Stopping { .. } => {}
         }
+    }
+
+    fn stop_as_told(&self, cx: &mut Cx) {
+        cx.log(Level::Info, format!("osd.{} was told to stop (`ceph osd stop`)", self.setup.whoami));
+        cx.out.push(Output::Exit { code: 0 });
     }
 
     /// As in Ceph, the exit code is 0, so that a supervisor does not restart the OSD.
@@ -294,6 +301,21 @@ mod tests {
         earlier.new_up_client.insert(0, EntityAddrVec::default());
         let (osd, _) = learn(osd, &store, earlier, 2);
         assert!(matches!(osd.state, State::Booting { epoch: 3, .. }));
+    }
+
+    #[test]
+    fn an_osd_that_is_down_stops_when_told_to_unless_it_has_just_been_started() {
+        let (osd, store) = osd();
+        let mut stop = Incremental::new(Uuid::default(), 2);
+        stop.new_state.insert(0, osd_state::EXISTS | osd_state::STOP);
+        let (mut osd, _) = learn(osd, &store, stop, 1);
+        let exits = [0, 1].map(|boot_epoch| {
+            let mut out = Vec::new();
+            (osd.state, osd.boot_epoch) = (State::PreBoot, boot_epoch);
+            osd.update_state(&mut Cx { now: at(2), store: &store, out: &mut out });
+            out.iter().any(|output| matches!(output, Output::Exit { code: 0 }))
+        });
+        assert_eq!(exits, [false, true]);
     }
 
     fn open_session(osd: &mut Osd) {

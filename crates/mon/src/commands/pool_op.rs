@@ -23,8 +23,8 @@ impl Mon {
         };
         let code = result.map_or_else(|e| -e, |()| 0);
         // The client waits for this map, so it must be one that will come.
-        let next = self.pending.map.as_ref().filter(|map| !map.is_empty());
-        let epoch = next.map_or(self.state.osdmap.epoch, PendingMap::epoch);
+        let next = self.pending.map.as_mut().filter(|map| !map.is_empty());
+        let epoch = next.map_or(self.state.osdmap.epoch, PendingMap::promise);
         let reply = MPoolOpReply {
             paxos: u64::from(epoch).into(),
             fsid: self.setup.fsid,

@@ -53,6 +53,12 @@ impl ParsedCommand {
         self.writes
     }
 
+    /// Whether it must be the only request in its OSD map; see `jobs.rs`. Blocklistings come in bursts, and share a map.
+    pub fn needs_own_map(&self) -> bool {
+        let prefix = self.args.as_ref().map_or("", Args::prefix);
+        self.writes && prefix.starts_with("osd ") && !matches!(prefix, "osd blocklist" | "osd blacklist")
+    }
+
     /// Whether it needs what OSDs report to the manager.
     pub fn reads_statistics(&self) -> bool {
         self.args.as_ref().is_ok_and(|args| matches!(args.prefix(), "df" | "status" | "health"))

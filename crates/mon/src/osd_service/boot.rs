@@ -31,6 +31,12 @@ fn fits(map: &OsdMap, osd: OsdId) -> bool {
     map.clone().apply(&inc).is_ok()
 }
 
+/// Whether the process that boots has never been up.
+fn is_new_process(map: &OsdMap, m: &MOSDBoot) -> bool {
+    // OSDs of version d83a904 always name the epoch of their map here, which is later than when they were last up.
+    m.boot_epoch == 0 || m.boot_epoch > map.up_from(m.sb.whoami)
+}
+
 impl Mon {
     /// Whether there may be an OSD with this id. Every map has an entry for each id up to the largest, so a typing error
     /// would make maps of gigabytes. (Ceph checks only `osd setmaxosd`.)
@@ -75,9 +81,12 @@ impl Mon {
         if map.is_destroyed(osd) {
             return BootCheck::Refused("it is marked destroyed".to_owned());
         }
-        let next = self.map().state(osd);
-        if map.exists(osd) && (next & state::EXISTS == 0 || next & state::DESTROYED != 0) {
-            return BootCheck::Refused("it is being removed".to_owned());
+        // An OSD boots only if it is in the map that it names.
+        if !map.exists(osd) && m.paxos.version != 0 {
+            return BootCheck::Refused("it was removed".to_owned());
+        }
+        if map.state(osd) & state::STOP != 0 && !is_new_process(&map, m) {
+            return BootCheck::Refused("it was told to stop".to_owned());
         }
         if map.is_up(osd) && map.addrs(osd) == *addrs && map.cluster_addrs(osd) == m.cluster_addrs {
             return BootCheck::IsUp;
@@ -124,8 +133,7 @@ impl Mon {
         self.mark_predecessors_down(cx, osd, &addrs, m);
         let base = self.state.osdmap.clone();
         let weight = self.config.f64("mon_osd_laggy_weight") as f32;
-        // OSDs of version d83a904 always name the epoch of their map here, which is later than when they were last up.
-        let process_is_new = m.boot_epoch == 0 || m.boot_epoch > base.up_from(osd);
+        let process_is_new = is_new_process(&base, m);
         let max_interval = self.config.u64("mon_osd_laggy_max_interval") as u32;
         let mark_in = self.marks_in(osd);
         let map = self.map();

@@ -22,15 +22,23 @@ pub struct PendingMap {
     pub inc: Incremental,
     /// Snapshot ids that were used up by the removal of snapshots, and never were snapshots.
     pub pseudo_purged: SortedMap<PoolId, SortedSet<SnapId>>,
+    /// An answer names this epoch, so it has to come even if its changes are undone.
+    is_promised: bool,
 }
 
 impl PendingMap {
     pub fn after(base: &Arc<OsdMap>) -> Self {
-        Self { base: base.clone(), inc: Incremental::after(base), pseudo_purged: SortedMap::new() }
+        Self { base: base.clone(), inc: Incremental::after(base), pseudo_purged: SortedMap::new(), is_promised: false }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.inc.is_empty()
+        self.inc.is_empty() && !self.is_promised
+    }
+
+    /// The epoch, for a client that will wait for it.
+    pub fn promise(&mut self) -> Epoch {
+        self.is_promised = true;
+        self.epoch()
     }
 
     pub fn base(&self) -> &OsdMap {

@@ -217,6 +217,17 @@ fn an_osd_can_be_stopped_whether_it_is_up_or_down() {
 }
 
 #[test]
+fn only_a_new_process_of_a_stopped_osd_may_boot() {
+    let mut c = Cluster::with_osds(1);
+    let conn = c.boot(0);
+    c.ok(r#"{"prefix": "osd stop", "ids": ["0"]}"#);
+    c.send(conn, messages::MOSDBoot { boot_epoch: c.mon.osdmap().up_from(0), ..c.boot_message(0) });
+    assert!(!up(&mut c, 0));
+    c.boot(0);
+    assert!(up(&mut c, 0));
+}
+
+#[test]
 fn an_osd_that_has_not_connected_to_a_new_leader_may_answer_clients() {
     let mut c = cluster(4, &[]).0.restart();
     let reporter = c.connect(EntityName::osd(2), "osd.2", addr(7008, 9));

@@ -211,7 +211,7 @@ impl Cluster {
         reply.unwrap_or_else(|| panic!("{json} was not answered"))
     }
 
-    /// Runs commands, each with its data, in one proposal: they gather while an earlier change is committed. Their errnos.
+    /// Runs commands, each with its data, at once: they gather while an earlier change is committed. Their errnos.
     pub fn run_together(&mut self, commands: &[(&str, Bytes)]) -> Vec<i32> {
         let conn = self.client();
         let first = (r#"{"prefix":"config-key set","key":"earlier","val":"change"}"#, Bytes::new());

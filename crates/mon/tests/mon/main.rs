@@ -4,6 +4,7 @@
 
 mod access;
 mod balancer;
+mod batches;
 mod commands;
 mod crashes;
 mod devices;

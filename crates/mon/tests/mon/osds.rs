@@ -218,7 +218,7 @@ fn an_osd_that_boots_while_it_is_removed_stays_removed() {
             Input::Message { conn: admin, via: Endpoint::Public, msg: m.into() }
         };
         // While the first change is committed, the others gather.
-        let boot = c.boot_message(2).into();
+        let boot = MOSDBoot { paxos: u64::from(c.mon.osdmap().epoch).into(), ..c.boot_message(2) }.into();
         c.input_all([
             order(r#"{"prefix":"osd set","key":"noout"}"#.to_owned()),
             order(format!(r#"{{"prefix":"osd {remove}-actual","id":"2","yes_i_really_mean_it":true}}"#)),
@@ -230,28 +230,15 @@ fn an_osd_that_boots_while_it_is_removed_stays_removed() {
 }
 
 #[test]
-fn max_osd_does_not_shrink_below_an_osd_that_is_removed_at_the_same_time() {
+fn max_osd_can_shrink_right_after_an_osd_is_removed() {
     let mut c = Cluster::with_osds(3);
     c.ok(r#"{"prefix":"osd down","ids":["2"]}"#);
-    let conn = c.client();
-    let command = |tid, json: &str| {
-        let m = MMonCommand { paxos: 0.into(), fsid: fsid(), cmd: vec![json.to_owned()], data: bytes::Bytes::new() };
-        Input::Message { conn, via: Endpoint::Public, msg: messages::Message::new(m).with_tid(tid) }
-    };
-    // While the first change is committed, the others gather.
-    c.input_all([
-        command(1, r#"{"prefix":"osd set","key":"noout"}"#),
-        command(2, r#"{"prefix":"osd purge-actual","id":"2","yes_i_really_mean_it":true}"#),
-        command(3, r#"{"prefix":"osd setmaxosd","newmax":2}"#),
-    ]);
-    let results = c.received(conn).into_iter().filter_map(|b| match b {
-        Body::MMonCommandAck(m) => Some(m.r),
-        _ => None,
-    });
-    let mut results: Vec<i32> = results.collect();
-    results.sort_unstable();
-    assert_eq!(results, [-types::errno::EBUSY, 0, 0]);
-    c.ok(r#"{"prefix":"osd setmaxosd","newmax":2}"#);
+    let commands = [
+        r#"{"prefix":"osd purge-actual","id":"2","yes_i_really_mean_it":true}"#,
+        r#"{"prefix":"osd setmaxosd","newmax":2}"#,
+    ];
+    assert_eq!(c.run_together(&commands.map(|json| (json, bytes::Bytes::new()))), [0, 0]);
+    assert_eq!(c.mon.osdmap().max_osd(), 2);
 }
 
 #[test]

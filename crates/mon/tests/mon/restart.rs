@@ -3,7 +3,7 @@
 use messages::{Body, MMonCommand, MPGStats};
 use types::{PgId, PgStat};
 
-use crate::harness::{Cluster, fsid};
+use crate::harness::{Cluster, addr, fsid, setup};
 
 #[test]
 fn acknowledged_changes_survive_a_crash() {
@@ -20,6 +20,19 @@ fn acknowledged_changes_survive_a_crash() {
     assert_eq!(c.ok(r#"{"prefix":"auth get-key","entity":"client.x"}"#), key);
     assert!(c.ok(r#"{"prefix":"config dump"}"#).contains("debug_osd"));
     c.ok(r#"{"prefix":"osd pool create","pool":"q"}"#);
+}
+
+#[test]
+fn one_of_several_monitors_says_so_if_it_starts_at_another_address() {
+    let mut c = Cluster::new();
+    c.ok(r#"{"prefix":"mon add","name":"b","addr":"127.0.0.1:3301"}"#);
+    let mut c = c.restart();
+    assert!(c.warnings.is_empty());
+    let mut moved = setup(&[]);
+    moved.listening.public = addr(4400, 0);
+    c.mon = mon::Mon::new(moved);
+    c.input(node::Input::Start);
+    assert!(c.warnings[0].contains("its monitor map has v2:127.0.0.1:3300"), "{:?}", c.warnings);
 }
 
 #[test]
