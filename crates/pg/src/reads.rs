@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use node::Token;
 use os::ReadError;
-use types::{EVersion, HObject};
+use types::{EVersion, HObject, OsdOp, op};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -61,6 +61,15 @@ impl Reads {
         self.by_token.clear();
         let copies = std::mem::take(&mut self.copies).into_values();
         copies.chain(std::mem::take(&mut self.ops).into_values().map(|p| p.op)).collect()
+    }
+
+    /// Takes those of these ops that fetch an object, or will after their reads.
+    fn take_copies(&mut self, which: impl Fn(&ClientOp) -> bool) -> Vec<ClientOp> {
+        let is_copy = |o: &OsdOp| matches!(o.op, op::COPY_FROM | op::COPY_FROM2);
+        let will_fetch = |op: &ClientOp| op.copied.is_none() && op.msg.ops.iter().any(is_copy);
+        let reading = self.ops.extract_if(.., |_, read| will_fetch(&read.op) && which(&read.op));
+        let fetching = self.copies.extract_if(.., |_, op| which(op));
+        reading.map(|(_, read)| read.op).chain(fetching.map(|(_, op)| op)).collect()
     }
 
     /// Whether an op holds the lock on this object while it fetches another one that will replace it.
@@ -131,7 +140,7 @@ impl Primary {
     /// Sends these ops, if they are fetching an object, back to the queue for their lock. A source can be unavailable for any
     /// length of time, and nothing is written before all of it has arrived.
     pub(crate) fn interrupt_copies(&mut self, pg: &mut PgCopy, env: &Env, which: impl Fn(&ClientOp) -> bool) {
-        for (_, op) in pg.reads.copies.extract_if(.., |_, op| which(op)).collect::<Vec<_>>() {
+        for op in pg.reads.take_copies(which) {
             let head = op.head();
             self.wait_until_free(pg, env, ClientOp { prefetched: Prefetched::new(), copied: None, ..op });
             pg.waiting.requeue_for_lock(&head);

@@ -107,6 +107,11 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["send", "copy", source, "to", name] => {
             c.send_op(primary, name, copy_from(source));
         }
+        // One request, which first compares the destination with what `big NAME 256` writes.
+        ["send", "compare_and_copy", source, "to", name] => {
+            let compare = cluster::swap(&"0123456789abcdef".repeat(16 << 10), "").remove(0);
+            c.send_op(primary, name, [vec![compare], copy_from(source)].concat());
+        }
         ["sources", state] => c.sources_are_down = *state == "down",
         ["send", "rm", name] => {
             c.send_op(primary, name, remove());
