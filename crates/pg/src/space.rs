@@ -21,7 +21,7 @@ use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::injected_bugs::{self, Bug};
 use crate::ops::limits::pairs_bytes;
-use crate::pg::Pg;
+use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::replicated::bytes_to_come;
 
@@ -52,6 +52,8 @@ struct SpaceReport {
     bytes: u64,
     /// When it last acknowledged a write, or else first reported; on the monotonic clock.
     at: Duration,
+    /// Whether the OSD reports with leases too. One of an older version does so only for writes.
+    is_renewed: bool,
 }
 
 /// The free space of this OSD and its peers; one for all PGs of the OSD.
@@ -98,13 +100,16 @@ impl PeerSpace {
         HARD_RESERVE.min(self.local_size / HARD_RESERVE_DIVISOR)
     }
 
-    /// Forgets the reports of OSDs that are gone or no longer full. A report stays valid while its OSD is down.
+    /// Forgets the reports of OSDs that are gone, or that are no longer full and send no new one. A report stays valid while
+    /// its OSD is down.
     pub fn new_map(&mut self, map: &OsdMap) {
         self.primaries = map.num_up_osds() as u64;
         let is_full = |osd: OsdId| map.state(osd) & osd_state::FULL != 0;
         let was_full = std::mem::take(&mut self.full);
-        self.reports
-            .retain(|osd, _| map.exists(*osd) && !map.is_destroyed(*osd) && (is_full(*osd) || !was_full.contains(osd)));
+        self.reports.retain(|osd, report| {
+            let is_outdated = !report.is_renewed && was_full.contains(osd) && !is_full(*osd);
+            map.exists(*osd) && !map.is_destroyed(*osd) && !is_outdated
+        });
         self.full = (0..map.max_osd()).filter(|osd| is_full(*osd)).collect();
     }
 
@@ -124,7 +129,8 @@ impl PeerSpace {
         match report {
             ..0 => {
                 let bytes = u64::from((report + 1).unsigned_abs()) << 20;
-                self.reports.insert(osd, SpaceReport { bytes, at: now });
+                let is_renewed = self.reports.get(&osd).is_some_and(|last| last.is_renewed);
+                self.reports.insert(osd, SpaceReport { bytes, at: now, is_renewed });
             }
             0.. => drop(self.reports.remove(&osd)),
         }
@@ -132,8 +138,12 @@ impl PeerSpace {
 
     /// The report that came with the acknowledgement of a lease. Older versions send none.
     pub(crate) fn reported_with_lease(&mut self, now: Duration, osd: OsdId, report: Option<i32>) {
-        let Some(report) = report else { return };
-        self.reported(self.reports.get(&osd).map_or(now, |last| last.at), osd, report);
+        if let Some(report) = report {
+            self.reported(self.reports.get(&osd).map_or(now, |last| last.at), osd, report);
+        }
+        if let Some(last) = self.reports.get_mut(&osd) {
+            last.is_renewed = report.is_some();
+        }
     }
 
     /// A write of this size was sent to the OSD.
@@ -184,7 +194,8 @@ impl PeerSpace {
 
     fn fits(&self, now: Duration, osd: OsdId, bytes: u64, reserve: u64) -> bool {
         // If we are low on space ourselves, assume that OSDs without a report are as well.
-        let assumed = (self.local_free < LOW_SPACE).then_some(SpaceReport { bytes: self.local_free, at: now });
+        let ours = SpaceReport { bytes: self.local_free, at: now, is_renewed: false };
+        let assumed = (self.local_free < LOW_SPACE).then_some(ours);
         let Some(report) = self.reports.get(&osd).copied().or(assumed) else { return true };
         let in_flight: u64 = self.in_flight.get(&osd).map_or(0, |pgs| pgs.values().sum());
         let is_idle = in_flight == 0 && now.saturating_sub(report.at) > IDLE_AFTER;
@@ -308,10 +319,16 @@ impl Primary {
 }
 
 impl Pg {
-    /// Retries the operations that wait for space.
+    /// Retries the operations that wait for space. If some still do, asks the replicas for new reports.
     pub fn recheck_space(&mut self, env: &mut Env) {
         self.pg.requeue_for_room();
         self.run_ready(env);
+        if let Role::Primary(p) = &mut self.role
+            && p.all_activated()
+            && self.pg.waiting.any_for_room()
+        {
+            p.renew_leases(&mut self.pg, env);
+        }
         self.finish(env);
     }
 }

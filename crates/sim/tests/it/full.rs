@@ -108,6 +108,23 @@ fn the_first_burst_of_writes_does_not_overfill_a_replica() {
 }
 
 #[test]
+fn the_burst_after_a_full_flag_is_cleared_does_not_overfill_a_replica() {
+    let mut c = idle_cluster(200);
+    c.world.set_free_space(c.osds[2], 4 << 20);
+    c.run(10);
+    c.load(true);
+    c.run(5);
+    // The flag is cleared while the replica cannot answer.
+    c.world.pause(c.mons[0], Duration::from_secs(3));
+    c.world.set_free_space(c.osds[2], 7 << 20);
+    c.run(2);
+    c.world.pause(c.osds[2], Duration::from_secs(3));
+    c.run(5);
+    c.world.set_free_space(c.osds[2], 10 << 30);
+    c.settle();
+}
+
+#[test]
 fn a_pool_at_its_quota_waits_for_deletions_or_a_larger_quota() {
     let mut c = cluster(2, None);
     let quota = |val: &str| json!({"prefix": "osd pool set-quota", "pool": "data", "field": "max_objects", "val": val});

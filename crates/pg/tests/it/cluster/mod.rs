@@ -497,6 +497,7 @@ impl Cluster {
                 let at = host.pg.as_ref().filter(|_| host.running && !host.deaf).map(|pg| pg.map().epoch as usize);
                 let Some(next) = at.and_then(|at| self.maps.get(at + 1).cloned()) else { break };
                 self.with_env(osd, &next, |host, env| {
+                    env.space.new_map(env.map);
                     let mut children = host.pg.as_mut().expect("there").advance_map(env);
                     host.aside = children.pop().or(host.aside.take());
                 });
