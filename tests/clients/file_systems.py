@@ -64,14 +64,17 @@ class FileSystem:
             self.tornfs.communicate()
             self.tornfs = None
 
+    def lose_cache(self) -> None:
+        print(' ', self.tornfs.communicate('cut\n')[0].splitlines()[-1], flush=True)
+        self.tornfs = None
+
     def cut_power(self, c: Cluster) -> None:
         """The disk loses its cache while the daemons run. Then they are killed, and everything starts again."""
         pids = c.pids()
         # At a flush, when the cache holds the most.
         print('off', random.randrange(4), file=self.tornfs.stdin, flush=True)
         time.sleep(0.5)
-        print(' ', self.tornfs.communicate('cut\n')[0].splitlines()[-1], flush=True)
-        self.tornfs = None
+        self.lose_cache()
         # Their pid files may be unreadable by now, and some of them have stopped already.
         for pid in pids.values():
             with suppress(ProcessLookupError):
@@ -124,6 +127,26 @@ def new_cluster(program: str, kind: str) -> None:
         if kind == 'btrfs':
             files = [Path(c.dir, 'osd.3/store', name) for name in ('block', 'wal', 'kv')]
             assert call('lsattr', '-l', *files).count('No_COW') == len(files)
+
+
+def exports(program: str, kind: str) -> None:
+    """Backups that were finished a moment ago survive a power failure."""
+    with (
+        tempfile.TemporaryDirectory(prefix='spirula-fs-') as folder,
+        closing(FileSystem(Path(folder), kind, 512 * MIB, can_lose_power=True)) as fs,
+        Cluster(program) as c,
+        closing(c.asker),
+    ):
+        c.pool('p', app='rbd')
+        c.run('rbd', 'import', '-', 'p/i', data=t_full.body('i'))
+        for n, args in enumerate(['rados -p p export', 'rbd export p/i', 'rbd export --export-format 2 p/i']):
+            backup = fs.path / str(n)
+            c.run(program, *args.split(), backup)
+            written = backup.read_bytes()
+            fs.lose_cache()
+            fs.close()
+            fs.mount()
+            assert backup.read_bytes() == written, args
 
 
 def holes(program: str, kind: str) -> None:
@@ -181,7 +204,7 @@ def full_with_copy(program: str, kind: str) -> None:
         fill_and_empty(c)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (new_cluster, holes, full, full_with_copy)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (new_cluster, exports, holes, full, full_with_copy)}
 
 
 def main() -> int:

@@ -179,7 +179,8 @@ fn crashes(tally: &Tally, shares: Shares) {
 
 /// Cuts the power below ext4, XFS and Btrfs. The script's other scenarios take minutes.
 fn file_systems(tally: &Tally) {
-    let args = ["tests/clients/file_systems.py", "--spirula", &built(PROFILE, "spirula"), "--only", "new_cluster"];
+    let args =
+        ["tests/clients/file_systems.py", "--spirula", &built(PROFILE, "spirula"), "--only", "new_cluster", "exports"];
     match fuse() && quiet("sh", &["-c", "test -w \"$(losetup --find)\""]) {
         true => tally.step("file systems", || run(PYTHON, &args)),
         false => tally.skip("file systems", "they need /dev/fuse, loop devices and root"),

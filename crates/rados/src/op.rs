@@ -162,17 +162,18 @@ impl ObjectOp {
 
     // --- attributes
 
-    fn xattr(self, code: u16, name: &str, value: &[u8], cmp: (u8, u8)) -> Self {
+    fn xattr(self, code: u16, name: impl AsRef<[u8]>, value: &[u8], cmp: (u8, u8)) -> Self {
+        let name = name.as_ref();
         let args = OpArgs::Xattr {
             name_len: name.len() as u32,
             value_len: value.len() as u32,
             cmp_op: cmp.0,
             cmp_mode: cmp.1,
         };
-        self.push(OsdOp::new(code, args, [name.as_bytes(), value].concat()))
+        self.push(OsdOp::new(code, args, [name, value].concat()))
     }
 
-    pub fn setxattr(self, name: &str, value: &[u8]) -> Self {
+    pub fn setxattr(self, name: impl AsRef<[u8]>, value: &[u8]) -> Self {
         self.xattr(op::SETXATTR, name, value, (0, 0))
     }
 
@@ -180,7 +181,7 @@ impl ObjectOp {
         self.xattr(op::GETXATTR, name, &[], (0, 0))
     }
 
-    pub fn rmxattr(self, name: &str) -> Self {
+    pub fn rmxattr(self, name: impl AsRef<[u8]>) -> Self {
         self.xattr(op::RMXATTR, name, &[], (0, 0))
     }
 

@@ -273,6 +273,20 @@ impl Image {
         Ok(())
     }
 
+    /// EROFS if another client owns the lock and answers. The watch of one that was killed lasts a while longer.
+    pub(crate) fn refuse_other_owner(&self) -> Result<()> {
+        if !self.header()?.has(features::EXCLUSIVE_LOCK) {
+            return Ok(());
+        }
+        let oid = self.header_object();
+        let Some(locker) = writer(&self.meta, &oid)?.filter(|locker| locker.who != self.meta.entity()) else {
+            return Ok(());
+        };
+        let is_its = |(client, _): &(u64, u64)| client.cast_signed() == locker.who.num;
+        let answers = is_alive(&self.meta, &oid, &locker)? && !self.silent_watches()?.iter().any(is_its);
+        if answers { Err(EROFS) } else { Ok(()) }
+    }
+
     /// Acquires the lock for a watch. If that is lost at the same time, we do not own the lock afterwards.
     fn acquire_as(&self, owner: &Owner, watch: u64) -> Result<()> {
         self.lock_header(owner, watch)?;

@@ -249,9 +249,10 @@ impl Image {
     /// Restores the image from a snapshot.
     ///
     /// # Errors
-    /// ENOENT if the snapshot does not exist.
+    /// ENOENT if the snapshot does not exist. EROFS if another client writes to the image: its file system would not survive.
     pub fn snap_rollback(&self, name: &str, progress: Progress<'_>) -> Result<()> {
         self.header()?.snap_named(name).ok_or(ENOENT)?;
+        self.refuse_other_owner()?;
         let mut state = self.writable_state_mut()?;
         let snap = state.header.snap_named(name).cloned().ok_or(ENOENT)?;
         let done = self.roll_back(&mut state, &snap, progress);

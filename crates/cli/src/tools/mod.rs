@@ -11,6 +11,7 @@ macro_rules! outln {
 }
 
 pub mod ceph;
+mod export_file;
 mod given;
 mod keys;
 pub mod rados;
@@ -74,6 +75,13 @@ pub(crate) fn conf_in(dir: impl Into<PathBuf>) -> PathBuf {
     ClusterDir::new(&dir).map_or_else(|_| dir.join("ceph.conf"), |dir| dir.conf_file())
 }
 
+/// The configuration for `--cluster NAME`, from the places where Ceph looks.
+fn conf_of_cluster(name: &str) -> PathBuf {
+    let home = PathBuf::from(std::env::var_os("HOME").unwrap_or_default());
+    let files = ["/etc/ceph".into(), home.join(".ceph"), ".".into()].map(|folder| folder.join(format!("{name}.conf")));
+    files.iter().find(|file| file.exists()).unwrap_or(&files[0]).clone()
+}
+
 /// The configuration if nothing names one: that of the cluster in `./spirula-data`, or else of this host.
 pub(crate) fn default_conf() -> PathBuf {
     let here = PathBuf::from("./spirula-data/ceph.conf");
@@ -126,6 +134,7 @@ impl Connect {
         self.conf
             .clone()
             .or_else(|| std::env::var_os("CEPH_CONF").map(PathBuf::from))
+            .or_else(|| self.keys.cluster.as_deref().filter(|name| *name != "ceph").map(conf_of_cluster))
             .or_else(|| std::env::var_os("SPIRULA_DIR").map(|dir| conf_in(PathBuf::from(dir))))
             .unwrap_or_else(default_conf)
     }
@@ -158,9 +167,10 @@ impl Connect {
             None => conf::Conf::default(),
         };
         let conf = self.given.over(conf, &self.entity());
-        let addrs = match &self.mon_host {
-            Some(text) => conf::addresses(text).context("--mon-host")?,
-            None => conf::monitors(&conf, &self.entity()).with_context(|| file.display().to_string())?,
+        let addrs = match (conf.get(&self.entity(), "mon_host_override"), &self.mon_host) {
+            (Some(text), _) if !text.is_empty() => conf::addresses(text).context("mon_host_override")?,
+            (_, Some(text)) => conf::addresses(text).context("--mon-host")?,
+            (_, None) => conf::monitors(&conf, &self.entity()).with_context(|| file.display().to_string())?,
         };
         Ok((conf, addrs))
     }

@@ -10,13 +10,14 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use ::rados::ObjectOp;
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use denc::{ByteStr, Decoder, Encode, Encoder};
-use sorted::SortedMap;
+use denc::{Decoder, Encode, Encoder};
 use types::errno::EEXIST;
-use types::{GHObject, HObject, ListObject, NO_GEN, ObjectInfo, SNAP_HEAD};
+use types::{GHObject, HObject, NO_GEN, ObjectInfo, SNAP_HEAD};
 
-use super::object::omap_pages;
-use super::{ALL_NAMESPACES, Ctx, DEFAULT_OP_SIZE, Failure, Outcome, failed};
+use super::contents::Contents;
+use super::object::Pairs;
+use super::{Ctx, DEFAULT_OP_SIZE, Failure, Outcome, failed};
+use crate::tools::export_file::ExportFile;
 
 mod section {
     pub const NONE: u8 = 0;
@@ -80,75 +81,60 @@ impl<W: Write> Writer<W> {
     }
 }
 
-pub(super) fn export(ctx: &mut Ctx) -> Outcome {
-    let to: Box<dyn Write> = match ctx.o.words.get(1).map(String::as_str) {
-        None | Some("-") => Box::new(io::stdout().lock()),
-        Some(path) => {
-            Box::new(File::create(path).map_err(|e| Failure(format!("error opening '{path}' for writing: {e}"), 1))?)
-        }
-    };
-    let mut writer = Writer(BufWriter::with_capacity(1 << 20, to));
-    let wrote = |r: io::Result<()>| r.map_err(|e| Failure(format!("cannot write the export: {e}"), 1));
-    wrote(writer.begin())?;
-    let mut objects = Vec::new();
-    ctx.each_object(ALL_NAMESPACES, |o| {
-        objects.push(o.clone());
-        Ok(())
-    })?;
-    for object in objects {
-        export_object(ctx, &object, &mut writer)?;
-    }
-    wrote(writer.empty(section::POOL_END))?;
-    wrote(writer.0.flush())
+/// `None` for standard output.
+pub(super) fn export_path(ctx: &Ctx) -> Option<&String> {
+    ctx.o.words.get(1).filter(|path| *path != "-")
 }
 
-fn export_object<W: Write>(ctx: &mut Ctx, o: &ListObject, to: &mut Writer<W>) -> Outcome {
-    let wrote = |r: io::Result<()>| r.map_err(|e| Failure(format!("cannot write the export: {e}"), 1));
-    ctx.o.nspace = o.nspace.as_bytes().to_vec();
-    let object = ObjectOp::new(ctx.pool, o.oid.clone()).in_namespace(o.nspace.clone()).with_key(o.locator.clone());
-    let name = o.oid.to_string_lossy().into_owned();
-    let hobj = HObject {
-        oid: o.oid.clone(),
-        key: o.locator.clone(),
-        snap: SNAP_HEAD,
-        pool: i64::MIN,
-        nspace: o.nspace.clone(),
-        ..HObject::default()
-    };
-    wrote(to.section(section::OBJECT_BEGIN, 3, |e| {
+fn not_written(e: io::Error) -> Failure {
+    Failure(format!("cannot write the export: {e}"), 1)
+}
+
+pub(super) fn export(ctx: &mut Ctx) -> Outcome {
+    let Some(path) = export_path(ctx) else { return export_to(ctx, &mut io::stdout().lock()) };
+    let mut export = ExportFile::create(path.as_ref())
+        .map_err(|e| Failure(format!("error opening '{path}' for writing: {e}"), 1))?;
+    export_to(ctx, &mut export.file)?;
+    export.finish().map_err(not_written)
+}
+
+fn export_to(ctx: &mut Ctx, to: &mut dyn Write) -> Outcome {
+    super::copy::warn_of_snaps(ctx)?;
+    let mut writer = Writer(BufWriter::with_capacity(1 << 20, to));
+    writer.begin().map_err(not_written)?;
+    for object in ctx.all_objects()? {
+        if let Some(contents) = Contents::read(ctx, &object, DEFAULT_OP_SIZE, &format!("error reading {}", object.oid))?
+        {
+            export_object(object, &contents, &mut writer).map_err(not_written)?;
+        }
+    }
+    writer.empty(section::POOL_END).and_then(|()| writer.0.flush()).map_err(not_written)
+}
+
+fn export_object<W: Write>(object: ObjectOp, contents: &Contents, to: &mut Writer<W>) -> io::Result<()> {
+    let ObjectOp { oid, key, nspace, .. } = object;
+    let hobj = HObject { oid, key, snap: SNAP_HEAD, pool: i64::MIN, nspace, ..HObject::default() };
+    to.section(section::OBJECT_BEGIN, 3, |e| {
         e.put(&hobj);
         e.u64(NO_GEN);
         e.u8(types::NO_SHARD.cast_unsigned());
         e.put(&ObjectInfo::default());
-    }))?;
-    let mut offset = 0;
-    loop {
-        let reply = ctx.run(object.clone().read(offset, DEFAULT_OP_SIZE), &format!("error reading {name}"))?;
-        let data = reply.data(0);
-        if !data.is_empty() {
-            wrote(to.section(section::DATA, 1, |e| {
-                e.u64(offset);
-                e.u64(data.len() as u64);
-                e.blob(&data);
-            }))?;
-        }
-        offset += data.len() as u64;
-        if (data.len() as u64) < DEFAULT_OP_SIZE {
-            break;
-        }
+    })?;
+    for (offset, data) in &contents.data {
+        to.section(section::DATA, 1, |e| {
+            e.u64(*offset);
+            e.u64(data.len() as u64);
+            e.blob(data);
+        })?;
     }
-    let what = format!("error getting xattr set {name}");
-    let reply = ctx.run(object.clone().getxattrs().omap_get_header(), &what)?;
-    let attrs: SortedMap<ByteStr, Bytes> = super::object::decoded(&reply, 0, &what)?;
     // The format has the names that the OSD stores, which have this prefix.
-    let attrs: SortedMap<ByteStr, Bytes> =
-        attrs.into_iter().map(|(k, v)| ([b"_", k.as_bytes()].concat().into(), v)).collect();
-    wrote(to.section(section::ATTRS, 1, |e| e.put(&attrs)))?;
-    wrote(to.section(section::OMAP_HEADER, 1, |e| e.blob(&reply.data(1))))?;
-    for page in omap_pages(ctx, &object, &format!("error getting omap keys {name}"))? {
-        wrote(to.section(section::OMAP, 1, |e| page.encode(e)))?;
+    let attrs: Pairs = contents.attrs.iter().map(|(k, v)| ([b"_", k.as_bytes()].concat().into(), v.clone())).collect();
+    to.section(section::ATTRS, 1, |e| e.put(&attrs))?;
+    to.section(section::OMAP_HEADER, 1, |e| e.blob(&contents.omap_header))?;
+    for page in &contents.omap_pages {
+        to.section(section::OMAP, 1, |e| page.encode(e))?;
     }
-    wrote(to.empty(section::OBJECT_END))
+    to.empty(section::OBJECT_END)
 }
 
 // --- import
@@ -242,70 +228,49 @@ fn import_object<R: Read>(ctx: &mut Ctx, reader: &mut Reader<R>, begin: Bytes) -
         .map_err(bad)?;
     let shown = GHObject::from(hobj.clone());
     let object = ObjectOp::new(ctx.pool, hobj.oid.clone()).in_namespace(hobj.nspace.clone()).with_key(hobj.key.clone());
-    let write = if !hobj.is_head() {
+    // All of it is read first: the file may be cut off.
+    let contents = read_contents(reader).context("cannot read the export")?;
+    if !hobj.is_head() {
         outln!("Skipping non-head for {shown}");
-        false
-    } else {
-        let (msg, write) = prepare(ctx, &object)?;
-        outln!("{msg} {shown}");
-        write
-    };
-    loop {
-        let (kind, body) = reader.section()?;
-        if kind == section::OBJECT_END {
-            return Ok(());
-        }
-        if !write {
-            continue;
-        }
-        let mut d = Decoder::new(body);
-        let op = match kind {
-            section::DATA => {
-                let (offset, data) =
-                    d.versioned("data_section", 1, |d, _| Ok((d.u64()?, (d.u64()?, d.blob()?).1))).map_err(bad)?;
-                object.clone().write(offset, data)
-            }
-            section::ATTRS => {
-                let attrs: SortedMap<ByteStr, Bytes> = d.versioned("attr_section", 1, |d, _| d.get()).map_err(bad)?;
-                // Without this prefix, they are the OSD's own attributes.
-                let users = attrs.iter().filter(|(k, _)| k.as_bytes().starts_with(b"_") && k.as_bytes().len() > 1);
-                users.fold(object.clone(), |op, (k, v)| op.setxattr(&k.to_string_lossy()[1..], v))
-            }
-            section::OMAP_HEADER => {
-                let header: Bytes = d.versioned("omap_hdr_section", 1, |d, _| d.blob()).map_err(bad)?;
-                if header.is_empty() { continue } else { object.clone().omap_set_header(header) }
-            }
-            section::OMAP => {
-                let omap: SortedMap<ByteStr, Bytes> = d.versioned("omap_section", 1, |d, _| d.get()).map_err(bad)?;
-                object.clone().omap_set(omap.iter().map(|(k, v)| (k.as_bytes(), &v[..])))
-            }
-            kind => return Err(Failure(format!("Unexpected section type {kind}"), 1)),
-        };
-        if !op.ops.is_empty() {
-            ctx.run(op, &format!("cannot write {shown}"))?;
-        }
+        return Ok(());
     }
+    let what = format!("cannot write {shown}");
+    let write = |ctx: &mut Ctx, may_replace: bool| {
+        if !ctx.o.dry_run {
+            return contents.write(ctx, &object, may_replace);
+        }
+        let is_refused = !may_replace && ctx.run_if_exists(object.clone().stat(), &what)?.is_some();
+        Ok(if is_refused { Err(EEXIST) } else { Ok(()) })
+    };
+    let done = match write(ctx, false)? {
+        Err(EEXIST) if ctx.o.no_overwrite => Ok("Skipping existing"),
+        Err(EEXIST) => write(ctx, true)?.map(|()| "***Overwrite***"),
+        written => written.map(|()| "Write"),
+    };
+    outln!("{} {shown}", done.map_err(|errno| failed(&what, errno))?);
+    Ok(())
 }
 
-/// Creates the empty object, unless it must not be overwritten. Returns a message, and whether to write the data.
-fn prepare(ctx: &mut Ctx, object: &ObjectOp) -> Result<(&'static str, bool), Failure> {
-    if ctx.o.dry_run {
-        return Ok(match (ctx.session.op(object.clone().stat())?.result, ctx.o.no_overwrite) {
-            (0.., true) => ("Skipping existing", false),
-            (0.., false) => ("***Overwrite***", false),
-            _ => ("Write", false),
-        });
-    }
-    match ctx.session.op(object.clone().create(true))?.ok() {
-        Ok(_) => return Ok(("Write", true)),
-        Err(EEXIST) if ctx.o.no_overwrite => return Ok(("Skipping existing", false)),
-        Err(EEXIST) => {}
-        Err(errno) => return Err(failed("create failed", errno)),
-    }
-    ctx.run(object.clone().remove(), "remove failed")?;
-    match ctx.session.op(object.clone().create(true))?.ok() {
-        Ok(_) => Ok(("***Overwrite***", true)),
-        Err(EEXIST) => Ok(("Skipping in-use object", false)),
-        Err(errno) => Err(failed("create failed", errno)),
+/// Reads the sections up to the end of an object.
+fn read_contents<R: Read>(reader: &mut Reader<R>) -> anyhow::Result<Contents> {
+    let mut contents = Contents::default();
+    loop {
+        let (kind, body) = reader.section()?;
+        let mut d = Decoder::new(body);
+        match kind {
+            section::OBJECT_END => return Ok(contents),
+            section::DATA => {
+                contents.data.push(d.versioned("data_section", 1, |d, _| Ok((d.u64()?, (d.u64()?, d.blob()?).1)))?);
+            }
+            section::ATTRS => {
+                let attrs: Pairs = d.versioned("attr_section", 1, |d, _| d.get())?;
+                // Without this prefix, they are the OSD's own attributes.
+                let users = attrs.into_iter().filter(|(k, _)| k.as_bytes().starts_with(b"_") && k.as_bytes().len() > 1);
+                contents.attrs.extend(users.map(|(k, v)| (k.as_bytes()[1..].into(), v)));
+            }
+            section::OMAP_HEADER => contents.omap_header = d.versioned("omap_hdr_section", 1, |d, _| d.blob())?,
+            section::OMAP => contents.omap_pages.push(d.versioned("omap_section", 1, |d, _| d.get())?),
+            kind => bail!("Unexpected section type {kind}"),
+        }
     }
 }

@@ -38,6 +38,10 @@ impl LastRun {
     }
 
     fn decode(bytes: Bytes) -> Option<Self> {
+        // Old versions of Ceph leave out the size of an op.
+        if ![16, 24].contains(&bytes.len()) {
+            return None;
+        }
         let mut d = Decoder::new(bytes);
         let (object_size, ops, pid) = (d.u64().ok()?, d.u32().ok()?, d.u32().ok()?);
         Some(Self { object_size, ops, pid, op_size: d.u64().unwrap_or(object_size) })
@@ -264,6 +268,10 @@ pub(super) fn bench(ctx: &mut Ctx) -> Outcome {
     let record = ctx.o.run_name.clone().unwrap_or_else(|| LAST_RUN.to_owned());
     let run = match kind {
         Kind::Write => {
+            // It is about to be overwritten.
+            if ctx.o.run_name.is_some() {
+                last_run(ctx, &record)?;
+            }
             outln!("hints = 1");
             let op_size = ctx.o.op_size.unwrap_or(DEFAULT_OP_SIZE).max(1);
             let object_size = ctx.o.object_size.unwrap_or(op_size).max(op_size);
@@ -292,7 +300,7 @@ pub(super) fn bench(ctx: &mut Ctx) -> Outcome {
     if !ctx.o.no_cleanup {
         outln!("Cleaning up (deleting benchmark objects)");
         let start = Instant::now();
-        remove(ctx, (0..run.objects()).map(|n| run.name(n)).collect())?;
+        remove_run(ctx, run)?;
         outln!("Clean up completed and total clean up time :{}", g(start.elapsed().as_secs_f64()));
         let op = ctx.object(&record).remove();
         ctx.run(op, "error during cleanup")?;
@@ -305,7 +313,9 @@ fn last_run(ctx: &mut Ctx, record: &str) -> Result<Option<LastRun>, Failure> {
     match reply.result {
         r if r == -types::errno::ENOENT => Ok(None),
         r if r < 0 => Err(failed("error during benchmark", r)),
-        _ => Ok(LastRun::decode(reply.data(0))),
+        _ => LastRun::decode(reply.data(0)).map(Some).ok_or_else(|| {
+            Failure(format!("the object {record} is not the record of a benchmark: use another --run-name"), 1)
+        }),
     }
 }
 
@@ -388,14 +398,17 @@ fn next_random(state: &mut u64) -> u64 {
     *state
 }
 
-fn remove(ctx: &mut Ctx, names: Vec<String>) -> Outcome {
-    let mut waiting = names.into_iter();
+fn remove_run(ctx: &mut Ctx, run: LastRun) -> Outcome {
+    let any = ctx.object("");
+    remove(ctx, (0..run.objects()).map(|n| ObjectOp { oid: run.name(n).into(), ..any.clone() }))
+}
+
+fn remove(ctx: &mut Ctx, mut waiting: impl Iterator<Item = ObjectOp>) -> Outcome {
     let mut in_flight = BTreeSet::new();
     let mut removed = 0u64;
     loop {
         while in_flight.len() < ctx.o.concurrent {
-            let Some(name) = waiting.next() else { break };
-            let op = ctx.object(&name).remove();
+            let Some(op) = waiting.next().map(ObjectOp::remove) else { break };
             in_flight.insert(ctx.session.submit(Request::Op(Box::new(op))));
         }
         if in_flight.is_empty() {
@@ -427,7 +440,7 @@ pub(super) fn cleanup(ctx: &mut Ctx) -> Outcome {
     if ctx.o.prefix.is_none()
         && let Some(run) = last_run(ctx, &record)?
     {
-        remove(ctx, (0..run.objects()).map(|n| run.name(n)).collect())?;
+        remove_run(ctx, run)?;
         let op = ctx.object(&record).remove();
         return ctx.run(op, "error during cleanup").map(drop);
     }
@@ -436,15 +449,9 @@ pub(super) fn cleanup(ctx: &mut Ctx) -> Outcome {
         return Ok(());
     }
     outln!("Warning: using slow linear search");
-    let mut names = Vec::new();
     let nspace = if ctx.o.all { ALL_NAMESPACES.to_vec() } else { ctx.o.nspace.clone() };
-    ctx.each_object(&nspace, |o| {
-        if o.oid.as_bytes().starts_with(prefix.as_bytes()) {
-            names.push(o.oid.to_string_lossy().into_owned());
-        }
-        Ok(())
-    })?;
-    remove(ctx, names)
+    let objects = ctx.objects_with_prefix(&nspace, &prefix)?;
+    remove(ctx, objects.into_iter())
 }
 
 #[cfg(test)]

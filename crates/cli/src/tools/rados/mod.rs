@@ -2,6 +2,8 @@
 
 mod archive;
 mod bench;
+mod contents;
+mod copy;
 pub(super) mod df;
 mod lock;
 mod object;
@@ -98,7 +100,7 @@ pub(super) struct Options {
     object_size: Option<u64>,
     concurrent: usize,
     max_objects: u64,
-    offset: u64,
+    offset: Option<u64>,
     input_file: Option<String>,
     run_name: Option<String>,
     prefix: Option<String>,
@@ -107,6 +109,7 @@ pub(super) struct Options {
     force_full: bool,
     show_time: bool,
     really: bool,
+    without_snaps: bool,
     target_pool: Option<String>,
     target_locator: Option<String>,
     target_nspace: Option<String>,
@@ -165,7 +168,7 @@ impl Options {
         } else if let Some(v) = words.value(word, &["--max-objects"])? {
             self.max_objects = number("--max-objects", &v)?;
         } else if let Some(v) = words.value(word, &["--offset"])? {
-            self.offset = number("--offset", &v)?;
+            self.offset = Some(number("--offset", &v)?);
         } else if let Some(v) = words.value(word, &["--input-file"])? {
             self.input_file = Some(v);
         } else if let Some(v) = words.value(word, &["--run-name"])? {
@@ -214,6 +217,7 @@ impl Options {
             "--no-overwrite" => self.no_overwrite = true,
             "--show-time" => self.show_time = true,
             "--yes-i-really-really-mean-it" => self.really = true,
+            "--yes-i-really-mean-it" => self.without_snaps = true,
             "--striper" => {
                 bail!("--striper is not supported: use the `rados` of Ceph's packages, which works with Spirula")
             }
@@ -276,7 +280,12 @@ impl Ctx {
         if let Some(snap) = ctx.o.snap.clone() {
             ctx.snap = snap::find(&mut ctx, &snap)?
                 .map_err(|errno| failed(format!("error looking up snap '{snap}'"), errno))?;
-            outln!("selected snap {} '{snap}'", ctx.snap);
+            let line = format!("selected snap {} '{snap}'", ctx.snap);
+            // Unlike in Ceph, where it makes such an export invalid.
+            match ctx.o.words[0] == "export" && archive::export_path(&ctx).is_none() {
+                true => crate::complain!("{line}"),
+                false => outln!("{line}"),
+            }
         }
         Ok(ctx)
     }
@@ -295,6 +304,31 @@ impl Ctx {
     /// Runs an operation; an error starts with `what`.
     fn run(&mut self, op: ObjectOp, what: &str) -> std::result::Result<::rados::OpReply, Failure> {
         self.session.op(op)?.ok().map_err(|errno| failed(what, errno))
+    }
+
+    /// The same; `None` if there is no such object.
+    fn run_if_exists(&mut self, op: ObjectOp, what: &str) -> std::result::Result<Option<::rados::OpReply>, Failure> {
+        match self.session.op(op)?.ok() {
+            Err(types::errno::ENOENT) => Ok(None),
+            result => result.map(Some).map_err(|errno| failed(what, errno)),
+        }
+    }
+
+    /// The objects of all namespaces.
+    fn all_objects(&mut self) -> std::result::Result<Vec<ObjectOp>, Failure> {
+        self.objects_with_prefix(ALL_NAMESPACES, "")
+    }
+
+    fn objects_with_prefix(&mut self, nspace: &[u8], prefix: &str) -> std::result::Result<Vec<ObjectOp>, Failure> {
+        let (any, mut found) = (self.object(""), Vec::new());
+        self.each_object(nspace, |o| {
+            if o.oid.as_bytes().starts_with(prefix.as_bytes()) {
+                let ListObject { oid, nspace, locator } = o.clone();
+                found.push(ObjectOp { oid, nspace, key: locator, ..any.clone() });
+            }
+            Ok(())
+        })?;
+        Ok(found)
     }
 
     /// Calls `each` for every object of the pool.
@@ -331,6 +365,13 @@ pub fn run(args: &[String]) -> Result<i32> {
     let Some(command) = o.words.first().cloned() else {
         bail!("you must give an action. Try --help");
     };
+    let only_reads = ["ls", "list", "stat", "df", "--"].iter().any(|start| command.starts_with(start));
+    if (o.dry_run || o.no_overwrite) && command != "import" && !only_reads {
+        bail!("--dry-run and --no-overwrite are options of import, not of {command}; nothing was changed");
+    }
+    if o.snap.is_some() && matches!(command.as_str(), "import" | "purge" | "cleanup") {
+        bail!("{command} cannot change a snapshot; nothing was changed");
+    }
     let result = match command.as_str() {
         "--help" => {
             out!("{USAGE}");
@@ -345,7 +386,7 @@ pub fn run(args: &[String]) -> Result<i32> {
         "list-inconsistent-pg" => list_inconsistent(&o),
         "list-inconsistent-obj" => scrub_findings(&o, false),
         "list-inconsistent-snapset" => scrub_findings(&o, true),
-        "cppool" => cppool(o),
+        "cppool" => copy::cppool(o),
         "mkpool" | "rmpool" => pool_command(&o, &command),
         _ => with_pool(o, &command),
     };
@@ -374,8 +415,11 @@ fn with_pool(o: Options, command: &str) -> Outcome {
             o.words.insert(n.min(o.words.len()), name);
         }
     }
-    if command == "purge" && o.pool.is_none() {
-        o.pool = o.words.get(1).cloned();
+    if let ("purge", Some(named)) = (command, o.words.get(1)) {
+        let pool = o.pool.get_or_insert_with(|| named.clone());
+        if pool != named {
+            return Err(Failure(format!("purge names two pools, {pool} and {named}; nothing was changed"), 1));
+        }
     }
     let mut ctx = Ctx::open(o)?;
     match command {
@@ -438,32 +482,6 @@ fn scrub_findings(o: &Options, snapsets: bool) -> Outcome {
         Some(Format::JsonPretty) => outln!("{found:#}"),
         _ => out!("{found}"),
     }
-    Ok(())
-}
-
-/// Copies all objects of a pool to another pool, keeping their namespaces and locators.
-fn cppool(mut o: Options) -> Outcome {
-    let (Some(from), Some(to)) = (o.words.get(1).cloned(), o.words.get(2).cloned()) else {
-        return Err(Failure("cppool needs the names of two pools; -h or --help for usage".to_owned(), 1));
-    };
-    if from == to {
-        return Err(Failure("cannot copy a pool into itself".to_owned(), 1));
-    }
-    (o.pool, o.target_pool) = (Some(from.clone()), Some(to));
-    let mut ctx = Ctx::open(o)?;
-    crate::complain!("WARNING: pool copy does not preserve user_version, which some apps may rely on.");
-    let mut found = Vec::new();
-    ctx.each_object(ALL_NAMESPACES, |object| {
-        found.push(object.clone());
-        Ok(())
-    })?;
-    for object in found {
-        let oid = object.oid.to_string_lossy().into_owned();
-        ctx.o.nspace = object.nspace.as_bytes().to_vec();
-        ctx.o.locator = object.locator.to_string_lossy().into_owned();
-        object::copy(&mut ctx, &oid, &oid)?;
-    }
-    out!("successfully copied pool {from}");
     Ok(())
 }
 
@@ -542,15 +560,9 @@ fn purge(ctx: &mut Ctx) -> Outcome {
             1,
         ));
     }
-    let mut found = Vec::new();
-    ctx.each_object(ALL_NAMESPACES, |o| {
-        found.push(o.clone());
-        Ok(())
-    })?;
-    for o in found {
-        let op = ObjectOp::new(ctx.pool, o.oid.clone()).in_namespace(o.nspace).with_key(o.locator);
-        let what = format!("error removing {}>{}", ctx.pool_name, o.oid);
-        ctx.run(op.remove_to_free_space(), &what)?;
+    for object in ctx.all_objects()? {
+        let what = format!("error removing {}>{}", ctx.pool_name, object.oid);
+        ctx.run_if_exists(object.remove_to_free_space(), &what)?;
     }
     outln!("successfully purged pool {}", ctx.pool_name);
     Ok(())

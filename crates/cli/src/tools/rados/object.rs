@@ -11,6 +11,9 @@ use types::{ObjListWatchResponse, UTime};
 use super::super::{print_bytes, read_input, write_output};
 use super::{Ctx, DEFAULT_OP_SIZE, Failure, Outcome, failed};
 
+/// The omap keys in one request.
+pub(super) const OMAP_PAGE: u64 = 512;
+
 const COMMANDS: &[&str] = &[
     "get",
     "put",
@@ -73,7 +76,7 @@ pub(super) fn run(ctx: &mut Ctx, command: &str) -> Outcome {
         }
         "rm" => rm(ctx),
         "stat" | "stat2" => stat(ctx, &oid, &at, command == "stat2"),
-        "cp" => cp(ctx, &oid),
+        "cp" => super::copy::cp(ctx, &oid),
         "listxattr" | "getxattr" | "setxattr" | "rmxattr" => xattr(ctx, command, &oid, &at),
         "mapext" => mapext(ctx, &oid, &at),
         "set-alloc-hint" => {
@@ -90,9 +93,17 @@ pub(super) fn run(ctx: &mut Ctx, command: &str) -> Outcome {
     }
 }
 
+/// The size of each read or write.
+fn step(ctx: &Ctx) -> Result<u64, Failure> {
+    match ctx.o.op_size {
+        Some(0) => Err(Failure("Invalid value for -b: it must be at least 1".to_owned(), 1)),
+        size => Ok(size.unwrap_or(DEFAULT_OP_SIZE)),
+    }
+}
+
 fn get(ctx: &mut Ctx, oid: &str, at: &str) -> Outcome {
     let file = ctx.word(1, "a file's name, or -")?;
-    let step = ctx.o.op_size.unwrap_or(DEFAULT_OP_SIZE);
+    let step = step(ctx)?;
     let mut all = Vec::new();
     loop {
         let op = ctx.object(oid).read(all.len() as u64, step);
@@ -108,13 +119,13 @@ fn get(ctx: &mut Ctx, oid: &str, at: &str) -> Outcome {
 fn put(ctx: &mut Ctx, oid: &str, at: &str) -> Outcome {
     let file = ctx.word(1, "a file's name, or -")?;
     let data = Bytes::from(read_input(&file)?);
-    let step = ctx.o.op_size.unwrap_or(DEFAULT_OP_SIZE) as usize;
-    let (what, start) = (format!("error putting {at}"), ctx.o.offset);
-    // The first write replaces the object, so that nothing of its old data remains.
+    let step = step(ctx)? as usize;
+    let (what, start) = (format!("error putting {at}"), ctx.o.offset.unwrap_or(0));
+    // Without an offset, the first write replaces the object, so that nothing of its old data remains.
     let first = data.slice(..step.min(data.len()));
-    let op = match start {
-        0 => ctx.object(oid).write_full(first.clone()),
-        _ => ctx.object(oid).write(start, first.clone()),
+    let op = match ctx.o.offset {
+        None => ctx.object(oid).write_full(first.clone()),
+        Some(_) => ctx.object(oid).write(start, first.clone()),
     };
     ctx.run(op, &what)?;
     let mut done = first.len();
@@ -130,8 +141,8 @@ fn put(ctx: &mut Ctx, oid: &str, at: &str) -> Outcome {
 fn append(ctx: &mut Ctx, oid: &str, at: &str) -> Outcome {
     let file = ctx.word(1, "a file's name, or -")?;
     let data = Bytes::from(read_input(&file)?);
-    let step = ctx.o.op_size.unwrap_or(DEFAULT_OP_SIZE) as usize;
-    for start in (0..data.len()).step_by(step.max(1)) {
+    let step = step(ctx)? as usize;
+    for start in (0..data.len()).step_by(step) {
         let op = ctx.object(oid).append(data.slice(start..data.len().min(start + step)));
         ctx.run(op, &format!("error appending {at}"))?;
     }
@@ -162,49 +173,6 @@ fn stat(ctx: &mut Ctx, oid: &str, at: &str, precise: bool) -> Outcome {
         mtime.nsec = 0;
     }
     outln!("{at} mtime {mtime}, size {size}");
-    Ok(())
-}
-
-fn cp(ctx: &mut Ctx, oid: &str) -> Outcome {
-    let o = &ctx.o;
-    if o.words.len() < 3 && o.target_pool.is_none() && o.target_locator.is_none() && o.target_nspace.is_none() {
-        return Err(Failure("cannot copy object into itself".to_owned(), 1));
-    }
-    let target = ctx.o.words.get(2).cloned().unwrap_or_else(|| oid.to_owned());
-    copy(ctx, oid, &target)
-}
-
-/// Copies an object, with its attributes and omap, to the pool, locator and namespace of the `--target` options.
-pub(super) fn copy(ctx: &mut Ctx, oid: &str, target: &str) -> Outcome {
-    let at = format!("{}/{oid}", ctx.pool_name);
-    let pool = match ctx.o.target_pool.clone() {
-        Some(name) => ctx.session.pool(&name)?.map_err(|e| failed(format!("error opening target pool {name}"), e))?,
-        None => ctx.pool,
-    };
-    let nspace = ctx.o.target_nspace.clone().map_or_else(|| ctx.o.nspace.clone(), String::into_bytes);
-    let key = ctx.o.target_locator.clone().unwrap_or_else(|| ctx.o.locator.clone());
-    if pool == ctx.pool && target == oid && nspace == ctx.o.nspace && key == ctx.o.locator {
-        return Err(failed(format!("error copying {at} => {at}"), types::errno::EINVAL));
-    }
-    let to_pool = ctx.o.target_pool.clone().unwrap_or_else(|| ctx.pool_name.clone());
-    let what = format!("error copying {at} => {to_pool}/{target}");
-    let read = ctx.object(oid).read(0, 0).getxattrs().omap_get_header();
-    let source = ctx.run(read, &what)?;
-    let attrs: SortedMap<ByteStr, Bytes> = decoded(&source, 1, &what)?;
-    let to = || ObjectOp::new(pool, target).in_namespace(&nspace[..]).with_key(&key[..]);
-    let mut op = to().write_full(source.data(0));
-    for (name, value) in &attrs {
-        op = op.setxattr(&name.to_string_lossy(), value);
-    }
-    if !source.data(2).is_empty() {
-        op = op.omap_set_header(source.data(2));
-    }
-    ctx.run(op, &what)?;
-    let from = ctx.object(oid);
-    for page in omap_pages(ctx, &from, &what)? {
-        let op = to().omap_set(page.iter().map(|(k, v)| (k.as_bytes(), &v[..])));
-        ctx.run(op, &what)?;
-    }
     Ok(())
 }
 
@@ -250,11 +218,11 @@ fn value(ctx: &Ctx, n: usize) -> Result<Vec<u8>, Failure> {
 pub(super) type Pairs = SortedMap<ByteStr, Bytes>;
 
 /// The whole omap, in pages of one request each.
-pub(super) fn omap_pages(ctx: &mut Ctx, object: &ObjectOp, what: &str) -> Result<Vec<Pairs>, Failure> {
+fn omap_pages(ctx: &mut Ctx, object: &ObjectOp, what: &str) -> Result<Vec<Pairs>, Failure> {
     let mut pages = Vec::new();
     let mut after = ByteStr::default();
     loop {
-        let op = object.clone().omap_get(after.as_bytes(), 512);
+        let op = object.clone().omap_get(after.as_bytes(), OMAP_PAGE);
         let reply = ctx.run(op, what)?;
         let mut d = Decoder::new(reply.data(0));
         let (Ok(page), more) = (d.get::<Pairs>(), d.bool().unwrap_or(false)) else {

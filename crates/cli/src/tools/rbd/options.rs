@@ -67,6 +67,8 @@ pub(super) struct Options {
     pub wants_help: bool,
     /// The first option that no command has.
     unknown: Option<String>,
+    /// The first `--rbd-…` option that this version does not have.
+    ignored: Option<String>,
 }
 
 pub(super) fn invalid(text: impl Into<String>) -> Failure {
@@ -148,7 +150,10 @@ impl Options {
         match name {
             "-h" | "--help" => self.wants_help = true,
             // One that only other versions have.
-            _ if name.starts_with("--rbd-") || name.starts_with("--rbd_") => drop(value()?),
+            _ if name.starts_with("--rbd-") || name.starts_with("--rbd_") => {
+                self.ignored.get_or_insert(name.to_owned());
+                value()?;
+            }
             _ => return Ok(false),
         }
         Ok(true)
@@ -158,7 +163,10 @@ impl Options {
     pub fn check(&self, command: &Command, words: usize) -> Result<()> {
         let used = self.values.keys().chain(&self.switches);
         let misplaced = used.copied().find(|option| !command.options.contains(option)).map(|o| format!("--{o}"));
-        if let Some(option) = self.unknown.clone().or(misplaced) {
+        // It may be a typing error in one that protects data, or have taken such an option for its value.
+        let can_destroy =
+            ["remove", "purge", "rollback", "resize", "serve"].iter().any(|end| command.name.ends_with(end));
+        if let Some(option) = self.unknown.clone().or(misplaced).or(self.ignored.clone().filter(|_| can_destroy)) {
             return Err(bad(format!("rbd: unrecognised option '{option}'")));
         }
         if words > command.words_max {
@@ -187,8 +195,11 @@ impl Options {
     /// The size of an image, in megabytes if there is no unit.
     pub fn size(&self) -> Result<u64> {
         let text = self.value("size").ok_or_else(|| invalid("rbd: must specify --size <M/G/T>"))?;
-        let bytes =
-            types::options::parse_size(text).filter(|_| text.trim_end() == text).ok_or_else(|| bad_value("size"))?;
+        // A stray character must not turn megabytes into bytes.
+        let is_stray =
+            matches!(text.trim_start_matches(|c: char| c.is_ascii_digit()), "i" | "b") || text.ends_with('_');
+        let bytes = types::options::parse_size(text).filter(|_| text.trim_end() == text && !is_stray);
+        let bytes = bytes.ok_or_else(|| bad_value("size"))?;
         match text.ends_with(|c: char| c.is_ascii_digit()) {
             true => bytes.checked_mul(1 << 20).ok_or_else(|| bad_value("size")),
             false => Ok(bytes),

@@ -11,6 +11,7 @@ use super::options::{Options, invalid};
 use super::progress::Progress;
 use super::spec::{Snap, Spec, Which};
 use super::{Ctx, Failure, Result, failed};
+use crate::tools::export_file::ExportFile;
 
 /// The file: an option, or the next argument.
 fn path(o: &Options, words: &mut Vec<String>) -> Result<String> {
@@ -42,16 +43,12 @@ pub(super) fn export(ctx: &mut Ctx) -> Result<()> {
         return write_to(ctx, &image, with_snaps, &mut out).map_err(error);
     }
     // An existing file is never overwritten.
-    let mut file = File::create_new(&path).map_err(|e| error(stream::errno_of(&e)))?;
+    let mut export = ExportFile::create_new(path.as_ref()).map_err(|e| error(stream::errno_of(&e)))?;
     let written = match with_snaps {
-        true => write_to(ctx, &image, true, &mut file),
-        false => write_sparse(ctx, &image, &mut file),
+        true => write_to(ctx, &image, true, &mut export.file),
+        false => write_sparse(ctx, &image, &mut export.file),
     };
-    written.map_err(|errno| {
-        // Do not leave an incomplete file.
-        let _ = std::fs::remove_file(&path);
-        error(errno)
-    })
+    written.and_then(|()| export.finish().map_err(|e| stream::errno_of(&e))).map_err(error)
 }
 
 /// Writes to a stream, which cannot have holes.
@@ -91,10 +88,7 @@ fn write_sparse(ctx: &Ctx, image: &Image, file: &mut File) -> ::rbd::Result<()> 
         write.map_err(|e| stream::errno_of(&e))
     });
     let size = image.size()?;
-    let written = written.and_then(|()| {
-        // Success means that the data is on disk.
-        file.set_len(size).and_then(|()| file.sync_all()).map_err(|e| stream::errno_of(&e))
-    });
+    let written = written.and_then(|()| file.set_len(size).map_err(|e| stream::errno_of(&e)));
     progress.end(written)
 }
 
