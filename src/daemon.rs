@@ -182,9 +182,8 @@ pub fn mon_identity(dir: &ClusterDir, daemon: &Daemon) -> Result<(Uuid, EntityAd
 }
 
 /// Creates an empty store for a monitor that is the first of its cluster.
-pub fn make_mon_store(data: &Path, fsid: Uuid, daemon: &Daemon, name: &str) -> Result<()> {
-    let path = data.join("store");
-    make_store(&path, fsid, MON_STORE_BYTES, daemon, fsid, name)
+pub fn make_mon_store(path: &Path, fsid: Uuid, daemon: &Daemon, name: &str) -> Result<()> {
+    make_store(path, fsid, MON_STORE_BYTES, daemon, fsid, name)
         .with_context(|| format!("cannot create a store in {}", path.display()))
 }
 
@@ -244,7 +243,7 @@ fn run_mon(dir: &ClusterDir, daemon: &Daemon, name: &str) -> Result<i32> {
     let founders = std::fs::read_to_string(&founders_file).unwrap_or_default();
     let (disk, queue) = open_store(dir, common.fsid, MON_STORE_BYTES, daemon, &common, founders.trim())?;
     // The store has recorded the founders.
-    let _ = std::fs::remove_file(&founders_file);
+    let _ = std::fs::remove_file(&founders_file).and_then(|()| store::durable::sync_parent(&founders_file));
     write_pid(dir, daemon, std::process::id())?;
     let founders = disk.store().and_then(|s| s.meta().get(FOUNDERS).cloned()).unwrap_or_default();
     let mut mons = Vec::new();

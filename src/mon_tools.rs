@@ -1,12 +1,14 @@
 //! `spirula mon rebuild`: rebuilds a monitor's store from the maps on the OSDs.
 
 use std::collections::BTreeMap;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cli::args::MonCommand;
 use cli::dir::{ClusterDir, Daemon, write_file};
-use cli::{keyrings, process};
+use cli::{conf, keyrings, lock, process};
 use mon::rebuild::{Found, Identity, LOST, rebuild};
 use os::{Coll, ObjectRead};
 use store::{Options, Store};
@@ -17,6 +19,9 @@ use crate::store_tools::store_dir;
 
 /// The number of objects per listing.
 const LIST_BATCH: usize = 512;
+/// Without the last one, the others do not open.
+const STORE_FILES: [&str; 4] = ["wal", "kv", "block", "superblock"];
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the command, and returns its exit code.
 pub fn run(command: &MonCommand) -> Result<i32> {
@@ -24,7 +29,9 @@ pub fn run(command: &MonCommand) -> Result<i32> {
     let dir = ClusterDir::open(&dir.path())?;
     let daemon: Daemon = daemon.parse()?;
     let Daemon::Mon(name) = &daemon else { bail!("{daemon} is not a monitor") };
+    let _lock = lock::take(&dir, "mon-rebuild")?;
     check_all_lost(&dir, &daemon)?;
+    check_no_majority(&dir, &daemon)?;
     let mut found = Found::default();
     for osd in from_osds {
         let before = found.full.len();
@@ -39,8 +46,11 @@ pub fn run(command: &MonCommand) -> Result<i32> {
     let ((first, newest), txn) = rebuild(&found, &who)?;
     let data = dir.make_data(&daemon)?;
     keyrings::write_recovered(&dir, &daemon, &who.keyring)?;
-    daemon::make_mon_store(&data, fsid, &daemon, name)?;
-    let store = Store::open_unthreaded(&data.join("store"), Options::default())?;
+    // With an empty store of this kind, the monitor would found a new cluster.
+    let (unfinished, path) = (data.join("store/unfinished"), data.join("store"));
+    let _ = std::fs::remove_dir_all(&unfinished);
+    daemon::make_mon_store(&unfinished, fsid, &daemon, name)?;
+    let store = Store::open_unthreaded(&unfinished, Options::default())?;
     store.submit(1, &txn)?;
     store.commit_step()?;
     store.close()?;
@@ -48,6 +58,12 @@ pub fn run(command: &MonCommand) -> Result<i32> {
     let mut conf = dir.conf()?;
     conf.set("global", "mon_host", &who.addrs.in_brackets());
     write_file(&dir.conf_file(), conf.text())?;
+    // File by file, since the store's folder may be a link or a mount point.
+    for file in STORE_FILES {
+        let moved = store::durable::rename(&unfinished.join(file), &path.join(file));
+        moved.with_context(|| format!("cannot create a store in {}", path.display()))?;
+    }
+    let _ = std::fs::remove_dir_all(&unfinished);
     cli::say!("rebuilt {daemon} with the OSD maps of epochs {first} to {newest}; not recovered:");
     LOST.iter().for_each(|lost| cli::say!("  - {lost}"));
     cli::say!("start it with `spirula start {daemon} --dir {dir}`");
@@ -57,7 +73,7 @@ pub fn run(command: &MonCommand) -> Result<i32> {
 /// Existing monitors and stores know more than the OSDs, so a rebuild would lose data.
 fn check_all_lost(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
     let store = dir.data(daemon).join("store");
-    if store.join("superblock").exists() {
+    if STORE_FILES.iter().any(|file| store.join(file).exists()) {
         bail!("{} already exists; if it is damaged beyond repair, move it away first", store.display());
     }
     for other in dir.daemons()? {
@@ -68,11 +84,32 @@ fn check_all_lost(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
     Ok(())
 }
 
+/// Beside a majority of the monitors, a rebuilt one would begin a second cluster. Stopped ones on other hosts cannot be seen.
+fn check_no_majority(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
+    let mons = conf::monitors(&dir.conf()?, "client.admin")?;
+    let (left, state) = if dir.is_host() {
+        let socks = mons.iter().filter_map(|mon| mon.sock);
+        (socks.filter(|sock| TcpStream::connect_timeout(sock, CONNECT_TIMEOUT).is_ok()).count(), "are running")
+    } else {
+        let has_store = |d: &&Daemon| matches!(d, Daemon::Mon(_)) && dir.data(d).join("store/superblock").exists();
+        (dir.daemons()?.iter().filter(has_store).count(), "have a store")
+    };
+    // An earlier rebuild has left only one address.
+    let all = mons.len().max(left + 1);
+    if 2 * left > all {
+        bail!(
+            "{left} of {all} monitors {state}: if they have the cluster's state, a rebuild is not necessary, and {daemon} \
+             gets it when it starts; if theirs is lost too, stop them and move their folders away first"
+        );
+    }
+    Ok(())
+}
+
 /// Reads all maps in an OSD's store.
 fn collect(osd: &Path, found: &mut Found) -> Result<()> {
     let dir: PathBuf = store_dir(osd)?;
     let store =
-        Store::open_unthreaded(&dir, Options::default()).context("cannot open its store (the OSD must be stopped)")?;
+        Store::open_read_only(&dir, Options::default()).context("cannot open its store (the OSD must be stopped)")?;
     let reader = store.reader();
     let mut from = Some(GHObject::min());
     while let Some(at) = from {

@@ -50,6 +50,11 @@ pub fn grow(dir: &Path) -> Result<i32> {
 
 pub fn wipe(device: &Path, yes: bool) -> Result<i32> {
     let contents = store::contents(device)?;
+    // Such files are not locked while their OSD runs.
+    let file = device.canonicalize()?;
+    if file.is_file() && file.with_file_name("superblock").exists() {
+        bail!("{} is a file of a store in a folder, not a disk; nothing was changed", device.display());
+    }
     if contents == Contents::Nothing {
         cli::say!("{} holds nothing", device.display());
     } else if yes {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use cli::args::{StoreArg, StoreCommand};
 use os::{Coll, ObjectRead, Transaction};
-use store::{DevicePaths, Options, Store};
+use store::{DevicePaths, Options, Store, Superblock};
 use types::{PgId, SpgId};
 
 /// Runs a command, and returns its exit code.
@@ -96,10 +96,28 @@ fn open_read_only(at: &StoreArg) -> Result<Store> {
     Store::open_read_only(&dir, Options::default()).with_context(|| cannot_open(&dir))
 }
 
-/// Opens a store to change it.
-fn open(at: &StoreArg) -> Result<Store> {
+/// Opens a store to change it. A preview must not convert it to a format that its OSD may not know yet.
+fn open(at: &StoreArg, is_preview: bool) -> Result<Store> {
     let dir = store_dir(&at.dir)?;
+    check_owner(&at.dir, &dir)?;
+    if is_preview {
+        return open_read_only(at);
+    }
     Store::open_unthreaded(&dir, Options::default()).with_context(|| cannot_open(&dir))
+}
+
+/// Refuses the store of another OSD than its folder is named after: disks and mounts can change places.
+fn check_owner(folder: &Path, store: &Path) -> Result<()> {
+    let path = std::path::absolute(folder)?;
+    let name = path.iter().rfind(|name| *name != "store").unwrap_or_default().to_string_lossy();
+    let meant = ["osd.", "ceph-"].iter().find_map(|prefix| name.strip_prefix(prefix)?.parse::<u16>().ok());
+    let owner = Superblock::read(store).ok().and_then(|superblock| superblock.meta.get("daemon").cloned());
+    match meant.zip(owner) {
+        Some((id, owner)) if owner != format!("osd.{id}") => {
+            bail!("{} leads to the store of {owner}: check its links and mounts; nothing was changed", folder.display())
+        }
+        _ => Ok(()),
+    }
 }
 
 fn cannot_open(dir: &Path) -> String {

@@ -81,7 +81,7 @@ fn find(store: &Store, id: SpgId, which: &Which<'_>) -> Result<GHObject> {
 }
 
 pub fn remove(at: &StoreArg, pgid: &str, which: &Which<'_>, yes: bool) -> Result<i32> {
-    let store = open(at)?;
+    let store = open(at, !yes)?;
     let id = pg_in(&store, pgid)?;
     let (coll, oid) = (Coll::Pg(id), find(&store, id, which)?);
     let offline = Offline::open(&store)?;
@@ -89,6 +89,9 @@ pub fn remove(at: &StoreArg, pgid: &str, which: &Which<'_>, yes: bool) -> Result
     let keys = store.omap_range(coll, &oid, None, usize::MAX).map_or(0, |(keys, _)| keys.len());
     let bytes = store.stat(coll, &oid)?.map_or(0, |s| s.size);
     cli::say!("osd.{whoami} has {oid}: {bytes} bytes, {keys} omap keys");
+    if let Some(snap @ 10..) = which.clone {
+        cli::say!("`spirula store list` shows clone {snap} as {snap:x}; write 0x before an ID from that list");
+    }
     if oid.hobj.is_head() {
         let clones = export_import::clone_count(&store, coll, &oid.hobj);
         if clones > 0 {
@@ -128,7 +131,7 @@ pub enum Damage<'a> {
 }
 
 pub fn corrupt(at: &StoreArg, pgid: &str, which: &Which<'_>, damage: &Damage<'_>) -> Result<i32> {
-    let store = open(at)?;
+    let store = open(at, false)?;
     let id = pg_in(&store, pgid)?;
     let (coll, object) = (Coll::Pg(id), which.name);
     let oid = find(&store, id, which)?;

@@ -29,18 +29,14 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
     let out = File::create_new(&unfinished).with_context(|| format!("cannot create {}", unfinished.display()))?;
     let result = write(store, origin, out, skip_unreadable);
     match &result {
-        Ok(_) => rename_durably(&unfinished, file).with_context(|| format!("cannot create {}", file.display()))?,
+        Ok(_) => {
+            store::durable::rename(&unfinished, file).with_context(|| format!("cannot create {}", file.display()))?
+        }
         Err(_) => drop(fs::remove_file(&unfinished)),
     }
     let totals = result?;
     cli::say!("exported PG {pgid} to {}: {totals}", file.display());
     Ok(0)
-}
-
-/// The PG may be removed next.
-fn rename_durably(from: &Path, to: &Path) -> std::io::Result<()> {
-    fs::rename(from, to)?;
-    File::open(fs::canonicalize(to)?.parent().expect("a file is in a folder"))?.sync_all()
 }
 
 fn write(
@@ -73,7 +69,7 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     // Checks the whole file before anything is written.
     let (head, totals) = export_import::check(read()?).with_context(|| format!("cannot import {}", file.display()))?;
     let pgid = head.pgid.pgid;
-    let store = open(at)?;
+    let store = open(at, dry_run)?;
     let offline = Offline::open(&store)?;
     let whoami = offline.superblock.whoami;
     let admitted = offline.admit(&head, force).with_context(|| format!("cannot import PG {pgid}"))?;
@@ -125,7 +121,7 @@ fn room(store: &Store) -> u64 {
 }
 
 pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
-    let store = open(at)?;
+    let store = open(at, !yes)?;
     let id = pg_in(&store, pgid)?;
     let offline = Offline::open(&store)?;
     let mut objects = 0_u64;

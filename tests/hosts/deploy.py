@@ -22,6 +22,7 @@ from pathlib import Path
 
 import changes
 import links
+import mistakes
 import upgrades
 from net import Failed, Host, Network, until
 
@@ -405,6 +406,9 @@ STEPS = [
     links.a_fault_between_osds_is_told_from_one_of_the_public_network,
     a_host_is_lost_and_returns,
     all_hosts_lose_their_power_and_return,
+    mistakes.a_stopped_osd_of_another_host_is_not_replaced,
+    mistakes.the_old_disk_is_not_erased_as_a_faster_one,
+    mistakes.the_last_copy_on_a_purged_osd_is_not_erased,
     a_disk_is_replaced,
     the_latest_writes_are_not_given_up,
     a_disk_is_removed,

@@ -311,8 +311,8 @@ pub enum StoreCommand {
         /// The object's namespace
         #[arg(long, short = 'N', default_value = "")]
         namespace: String,
-        /// Remove the clone with this ID instead of the object itself
-        #[arg(long)]
+        /// Remove the clone with this ID instead of the object itself; write 0x before an ID from `store list`
+        #[arg(long, value_parser = clone_id)]
         clone: Option<u64>,
         #[arg(long)]
         yes: bool,
@@ -332,8 +332,8 @@ pub enum StoreCommand {
         store: StoreArg,
         pgid: String,
         object: String,
-        /// Damage the clone with this ID instead of the object itself
-        #[arg(long)]
+        /// Damage the clone with this ID instead of the object itself; write 0x before an ID from `store list`
+        #[arg(long, value_parser = clone_id)]
         clone: Option<u64>,
         /// The part to damage
         #[arg(long, value_enum, default_value = "data")]
@@ -388,4 +388,9 @@ fn size(text: &str) -> Result<u64, String> {
         Some(_) => Err("an OSD needs at least 1G".to_owned()),
         None => Err("use a size such as 10G".to_owned()),
     }
+}
+
+/// Decimal, as `rados listsnaps` prints it, or hexadecimal after `0x`.
+fn clone_id(text: &str) -> Result<u64, std::num::ParseIntError> {
+    text.strip_prefix("0x").map_or_else(|| text.parse(), |hex| u64::from_str_radix(hex, 16))
 }

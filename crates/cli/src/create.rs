@@ -36,7 +36,8 @@ pub(crate) fn create(dir: &ClusterDir, options: &UpOptions) -> Result<Lock> {
     if let Some(size) = options.osd_size.filter(|size| !(OSD_SIZE_MIN..=OSD_SIZE_MAX).contains(size)) {
         bail!("--osd-size {size}: use a size from {}M to {}T", OSD_SIZE_MIN >> 20, OSD_SIZE_MAX >> 40);
     }
-    if !dir.has_only_leftovers() {
+    dir.check_complete()?;
+    if !dir.holds_cluster() && !dir.has_only_leftovers() {
         bail!("{dir} is not empty and is not a cluster's folder: use --dir with an empty or new folder");
     }
     let chosen = parse_set(&options.set)?;
@@ -61,7 +62,7 @@ fn write_all(dir: &ClusterDir, options: &UpOptions, chosen: &SortedMap<String, S
     let root = dir.root();
     for folder in ["", "run", "log"] {
         let path = root.join(folder);
-        std::fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        store::durable::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
     }
     let keys = keyrings::first_keys()?;
     let names: Vec<String> = (0..options.mons as u16).map(ports::mon_name).collect();

@@ -89,6 +89,7 @@ impl ClusterDir {
     pub fn open(path: &Path) -> Result<Self> {
         let dir = Self::new(path)?;
         if !dir.holds_cluster() {
+            dir.check_complete()?;
             bail!("no cluster in {}: create one with `spirula up --dir {}`", dir, path.display());
         }
         dir.check_layout()?;
@@ -144,6 +145,30 @@ impl ClusterDir {
         self.root.join(self.layout.crash())
     }
 
+    /// False only if it is certain that a daemon has no store, not even a damaged one or a link to one.
+    pub fn may_have_store(&self, daemon: &Daemon) -> bool {
+        let data = self.data(daemon);
+        let is_absent = |name: &str| data.join(name).symlink_metadata().is_err_and(|e| e.kind() == ErrorKind::NotFound);
+        data.is_symlink() || !is_absent("store") || !is_absent("block")
+    }
+
+    /// Refuses a folder that has stores, but lacks a file that makes it a cluster's.
+    pub(crate) fn check_complete(&self) -> Result<()> {
+        if self.is_host() || !self.daemons().unwrap_or_default().iter().any(|daemon| self.may_have_store(daemon)) {
+            return Ok(());
+        }
+        let remedies = [
+            (self.conf_file(), "restore it, or see \"ceph.conf is lost\" in OPERATING.md".to_owned()),
+            (self.layout_file(), format!("`echo {LAYOUT} > {}` restores it", self.layout_file().display())),
+        ];
+        match remedies.iter().find(|(file, _)| !file.exists()) {
+            Some((file, remedy)) => {
+                bail!("{self} has a cluster's data, but {} is missing: {remedy}; nothing was changed", file.display())
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Whether the folder is empty or contains only what a failed `up` left behind: a lock file, and perhaps more.
     pub fn has_only_leftovers(&self) -> bool {
         let is_leftover = |name: &str| {
@@ -151,7 +176,7 @@ impl ClusterDir {
             // While a file is being written, `.new` replaces its extension.
             matches!(file, "run" | "log" | "crash" | "lock" | "ceph" | "ceph.conf" | "spirula")
                 || matches!(file, "ceph.client.admin" | "ceph.client.admin.keyring")
-                || name.parse::<Daemon>().is_ok()
+                || name.parse().is_ok_and(|daemon| !self.may_have_store(&daemon))
         };
         let entries: Vec<_> = std::fs::read_dir(&self.root).into_iter().flatten().flatten().collect();
         entries.is_empty()
@@ -238,7 +263,9 @@ impl ClusterDir {
         let data = self.data(daemon);
         let parent = data.parent().expect("a daemon's folder has a parent");
         let mut builder = std::fs::DirBuilder::new();
-        let made = std::fs::create_dir_all(parent).and_then(|()| builder.recursive(true).mode(0o700).create(&data));
+        let made =
+            store::durable::create_dir_all(parent).and_then(|()| builder.recursive(true).mode(0o700).create(&data));
+        let made = made.and_then(|()| store::durable::sync_parent(&data));
         made.with_context(|| format!("cannot create {}", data.display()))?;
         Ok(data)
     }
@@ -356,9 +383,7 @@ fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<()> {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        std::fs::rename(&temporary, path)?;
-        let parent = path.parent().expect("a cluster's file has a parent");
-        std::fs::File::open(parent)?.sync_all()
+        store::durable::rename(&temporary, path)
     };
     let written = attempt().inspect_err(|_| {
         let _ = std::fs::remove_file(&temporary);
@@ -390,6 +415,19 @@ mod tests {
         let later = ["text", "other"].map(|text| write_file(&folder.join("file"), text).is_ok());
         let _ = std::fs::remove_dir_all(&folder);
         assert_eq!((first.is_ok(), later), (true, [true, false]));
+    }
+
+    #[test]
+    fn stores_are_never_leftovers() {
+        let dir = ClusterDir::new(&std::env::temp_dir().join(format!("spirula-left-{}", std::process::id()))).unwrap();
+        let store = dir.make_data(&Daemon::Osd(0)).unwrap().join("store");
+        drop(crate::lock::take(&dir, "up").unwrap());
+        std::fs::create_dir(&store).unwrap();
+        dir.remove_leftovers();
+        assert!(dir.check_complete().is_err());
+        std::fs::remove_dir(&store).expect("it is kept");
+        dir.remove_leftovers();
+        assert!(!dir.root().exists());
     }
 
     #[test]

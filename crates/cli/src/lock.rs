@@ -28,7 +28,7 @@ pub struct Lock(#[expect(dead_code, reason = "the lock lives as long as the open
 pub fn take(dir: &ClusterDir, command: &str) -> Result<Lock> {
     let path = dir.lock_file();
     let folder = path.parent().context("a file has a folder")?;
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    store::durable::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let open = || OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let deadline = Instant::now() + TIMEOUT;
     loop {

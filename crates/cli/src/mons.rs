@@ -58,6 +58,7 @@ pub fn rm(path: &Path, name: &str) -> Result<()> {
     let Daemon::Mon(id) = &daemon else { bail!("{daemon} is not a monitor") };
     dir.find(&daemon)?;
     let _lock = lock::take(&dir, "rm-mon")?;
+    ask(&dir, &json!({"prefix": "mon ok-to-rm", "id": id}))?;
     ask(&dir, &json!({"prefix": "mon rm", "name": id}))?;
     process::end(&dir, &daemon, libc::SIGTERM, crate::STOP_TIMEOUT)?;
     let mut conf = dir.conf()?;
@@ -72,7 +73,8 @@ pub fn rm(path: &Path, name: &str) -> Result<()> {
     conf.remove(name, "mon_addr");
     write_file(&dir.conf_file(), conf.text())?;
     let data = dir.data(&daemon);
-    std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+    let removed = std::fs::remove_dir_all(&data).and_then(|()| store::durable::sync_parent(&data));
+    removed.with_context(|| format!("cannot remove {}", data.display()))?;
     let _ = std::fs::remove_file(dir.pid_file(&daemon));
     say!("removed {daemon}");
     Ok(())

@@ -93,13 +93,6 @@ fn forget_predecessor(dir: &ClusterDir, osd: &Daemon, uuid: &str) -> Result<()> 
     if std::fs::read_to_string(data.join("uuid")).map_or(true, |old| old.trim() == uuid) {
         return Ok(());
     }
-    if !data.is_symlink() && data.join("store").exists() {
-        bail!(
-            "{0} contains the data of an earlier {osd}, which the cluster no longer has: move it away, or delete it if nobody \
-             needs it (`rm -r {0}`), then run the same command again",
-            data.display()
-        );
-    }
     super::remove::detach(dir, osd)
 }
 
@@ -177,7 +170,7 @@ mod tests {
         );
         let _ = std::fs::remove_dir_all(&root);
         assert_eq!(with_data[0], Ok(true));
-        assert!(with_data[1].as_ref().is_err_and(|why| why.contains("contains the data of an earlier osd.3")));
+        assert!(with_data[1].as_ref().is_err_and(|why| why.contains("contains the data of the old osd.3")));
         assert_eq!(found, (Ok(true), Ok(false), false));
     }
 

@@ -83,11 +83,13 @@ pub(super) fn linked(data: &Path) -> Vec<PathBuf> {
     Role::ALL.into_iter().filter_map(|role| fs::canonicalize(data.join(role.link())).ok()).collect()
 }
 
-/// Whether a device has a part of this OSD.
+/// Whether a device has the log or the metadata of this OSD.
 fn is_of(found: &Identity, dir: &ClusterDir, osd: Option<i32>) -> bool {
     let is = |key: &str, ours: &str| found.meta.get(key).is_some_and(|value| value == ours);
     let fsid = dir.conf().ok().and_then(|conf| conf.get("global", "fsid").map(str::to_owned));
-    fsid.is_some_and(|fsid| is("fsid", &fsid)) && osd.is_some_and(|osd| is("daemon", &format!("osd.{osd}")))
+    found.role != Role::Block
+        && fsid.is_some_and(|fsid| is("fsid", &fsid))
+        && osd.is_some_and(|osd| is("daemon", &format!("osd.{osd}")))
 }
 
 /// Those that an OSD had before its disk was replaced. They are of no use without that. `is_unfinished`: the replacement was
@@ -98,7 +100,7 @@ fn is_of(found: &Identity, dir: &ClusterDir, osd: Option<i32>) -> bool {
 pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool) -> Result<Faster> {
     let is_its = |device: PathBuf| {
         let found = store::identify(&device).filter(|found| is_of(found, dir, Some(osd)))?;
-        (found.role != Role::Block).then_some((found.role, device))
+        Some((found.role, device))
     };
     let mut found: Faster = scan::devices().into_iter().filter_map(is_its).collect();
     let data = dir.data(&Daemon::Osd(osd));

@@ -75,7 +75,7 @@ impl Prepared {
 }
 
 /// Files in a new file system that are nobody's data.
-const NO_DATA: [&str; 1] = ["lost+found"];
+const NO_DATA: [&str; 2] = ["lost+found", "uuid.new"];
 
 impl Place {
     fn parse(text: &str) -> Result<Self> {
@@ -143,7 +143,7 @@ impl Place {
     pub fn attach(&self, dir: &ClusterDir, osd: i32, uuid: &str, faster: &Faster) -> Result<()> {
         let data = dir.data(&Daemon::Osd(osd));
         let parent = data.parent().context("an OSD's folder has a parent")?;
-        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
+        store::durable::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
         match self {
             Self::Folder(folder) => link(folder, &data),
             Self::Device(device) => attach_device(dir, device, osd, uuid, faster),
@@ -169,8 +169,7 @@ pub(super) fn link(to: &Path, at: &Path) -> Result<()> {
         let temporary = at.with_extension("new");
         let _ = fs::remove_file(&temporary);
         symlink(to, &temporary)?;
-        fs::rename(&temporary, at)?;
-        fs::File::open(at.parent().expect("a link is in a folder"))?.sync_all()
+        store::durable::rename(&temporary, at)
     };
     attempt().with_context(|| format!("cannot create the link {}", at.display()))
 }
@@ -274,8 +273,17 @@ fn attach_device(dir: &ClusterDir, device: &Path, osd: i32, uuid: &str, faster: 
 
 /// Adds the missing links to the faster devices of an existing store.
 pub(super) fn link_faster(data: &Path, uuid: &str) -> Result<()> {
-    let mut missing = faster::of_store(uuid).into_iter().filter(|(role, _)| !data.join(role.link()).is_symlink());
-    missing.try_for_each(|(role, device)| link(&stable_name(&device), &data.join(role.link())))
+    let found = faster::of_store(uuid);
+    for role in [Role::Wal, Role::Db] {
+        let all: Vec<PathBuf> = found.iter().filter(|(of, _)| *of == role).map(|(_, device)| device.clone()).collect();
+        let at = data.join(role.link());
+        if !at.is_symlink()
+            && let Some(device) = super::relink::only_one(&all, &at)?
+        {
+            link(&stable_name(device), &at)?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether a command was interrupted while it made a store for this OSD on the disk `text`.

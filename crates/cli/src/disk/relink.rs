@@ -34,23 +34,27 @@ fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) 
             continue;
         }
         let all: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
-        let found: Vec<&PathBuf> = all.iter().filter(|device| !scan::is_part_of_any(device, &all)).collect();
-        match &found[..] {
-            [] => {}
-            [device] => {
-                tracing::info!("{} has another name now: {}", link.display(), device.display());
-                place::link(&place::stable_name(device), &link)?;
-            }
-            // One may be a snapshot, which lacks the latest writes.
-            [first, second, ..] => bail!(
-                "both {} and {} have the store of {2}: detach the copy, or link the current one with `ln -sfn DEVICE {2}`",
-                first.display(),
-                second.display(),
-                link.display()
-            ),
+        if let Some(device) = only_one(&all, &link)? {
+            tracing::info!("{} has another name now: {}", link.display(), device.display());
+            place::link(&place::stable_name(device), &link)?;
         }
     }
     Ok(())
+}
+
+/// The device for a link, of all that have its part of the store.
+pub(super) fn only_one<'a>(all: &'a [PathBuf], link: &Path) -> Result<Option<&'a PathBuf>> {
+    let mut found = all.iter().filter(|device| !scan::is_part_of_any(device, all));
+    match (found.next(), found.next()) {
+        // One may be a snapshot, which lacks the latest writes.
+        (Some(first), Some(second)) => bail!(
+            "both {} and {} have the store of {2}: detach the copy, or link the current one with `ln -sfn DEVICE {2}`",
+            first.display(),
+            second.display(),
+            link.display()
+        ),
+        (only, _) => Ok(only),
+    }
 }
 
 #[cfg(test)]

@@ -2,14 +2,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::json;
-use store::{Contents, Superblock};
+use serde_json::{Value, json};
+use store::{Contents, Superblock, durable};
 use types::{Uuid, error_chain};
 
-use super::add::{has_other_store, other_host};
+use super::add::{has_other_store, number_of, other_host};
 use super::faster;
+use super::replace::PEERING_TIMEOUT;
 use crate::dir::{ClusterDir, Daemon, is_same, write_file};
 use crate::host::{Cluster, drain, purge, service};
 use crate::{interrupt, lock, osd_folder, tools};
@@ -37,6 +39,7 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         return Ok(());
     }
     if !force {
+        check_if_forgotten(dir, &mut cluster, id)?;
         drain::run(&mut cluster, &[id.into()])?;
     }
     let _lock = lock::take(dir, "disk-rm")?;
@@ -86,6 +89,35 @@ pub(super) fn check_folder(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
     if is_reused && data.is_symlink() { Ok(()) } else { check_store(dir, osd) }
 }
 
+/// An OSD that was purged or destroyed counts as safe to destroy, even if it has the last copy of a PG.
+fn check_if_forgotten(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<()> {
+    let Some(uuid) = uuid_of(dir, id) else { return Ok(()) };
+    if number_of(cluster, &uuid.to_string())?.is_some() {
+        return Ok(());
+    }
+    let is_whole = |pg: &Value| {
+        let is = |state: &str| pg["state"].as_str().is_some_and(|all| all.split('+').any(|one| one == state));
+        let names_it = pg["acting"].as_array().is_some_and(|osds| osds.contains(&id.into()));
+        is("active") && !is("stale") && !names_it && pg["stat_sum"]["num_objects_unfound"] == 0
+    };
+    let until = Instant::now() + PEERING_TIMEOUT;
+    loop {
+        let answer = cluster.json(json!({"prefix": "pg ls"}))?;
+        let Some(pg) = answer["pg_stats"].as_array().into_iter().flatten().find(|pg| !is_whole(pg)) else {
+            return Ok(());
+        };
+        if Instant::now() > until {
+            bail!(
+                "the cluster no longer has osd.{id}, but PG {} may need its data: `spirula disk add` of its disk brings it \
+                 back; nothing was changed; --force erases it nevertheless",
+                pg["pgid"].as_str().unwrap_or_default()
+            );
+        }
+        interrupt::check()?;
+        std::thread::sleep(Duration::from_millis(500));
+    }
+}
+
 /// Whether the OSD that has this number now is another one than that of this host.
 fn has_successor(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<bool> {
     if let Some(uuid) = uuid_of(dir, id) {
@@ -99,24 +131,29 @@ fn has_successor(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<boo
 
 /// Checks that the store in an OSD's folder is not another one's: file systems may have been mounted in other places.
 fn check_store(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
-    match Superblock::read(&dir.data(osd).join("store")) {
+    let data = dir.data(osd);
+    match Superblock::read(&osd_folder::store_of(&data)) {
+        // Another disk has got its name; `wipe` leaves that alone.
+        Ok(superblock) if store::is_linked(&data) && written_uuid(&data) != Some(superblock.uuid) => Ok(()),
         Ok(superblock) => osd_folder::check_owner(dir, osd, &superblock),
         Err(_) => Ok(()),
     }
 }
 
+fn written_uuid(data: &Path) -> Option<Uuid> {
+    fs::read_to_string(data.join("uuid")).ok()?.trim().parse().ok()
+}
+
 /// The UUID of an OSD of this host, even if its disk is dead.
 fn uuid_of(dir: &ClusterDir, osd: i32) -> Option<Uuid> {
-    let written = || fs::read_to_string(dir.data(&Daemon::Osd(osd)).join("uuid")).ok()?.trim().parse().ok();
     check_store(dir, &Daemon::Osd(osd)).ok()?;
-    osd_folder::uuid(dir, osd).ok().or_else(written)
+    osd_folder::uuid(dir, osd).ok().or_else(|| written_uuid(&dir.data(&Daemon::Osd(osd))))
 }
 
 /// Erases the disk of the OSD in `data`, unless something else is there: after a reboot, another disk may have its name.
 fn wipe(data: &Path, device: &Path) -> Result<(), String> {
-    let uuid = fs::read_to_string(data.join("uuid")).unwrap_or_default();
     match store::contents(device) {
-        Ok(Contents::Store(found)) if found.uuid.to_string() == uuid.trim() => {
+        Ok(Contents::Store(found)) if written_uuid(data) == Some(found.uuid) => {
             store::wipe(device).map_err(|e| error_chain(&e))
         }
         Ok(found) => Err(format!("{} holds {found}", device.display())),
@@ -124,12 +161,26 @@ fn wipe(data: &Path, device: &Path) -> Result<(), String> {
     }
 }
 
+/// Refuses an OSD whose folder contains its store instead of linking to it.
+pub(super) fn check_detachable(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
+    let data = dir.data(osd);
+    if !data.is_symlink() && data.join("store").exists() {
+        bail!(
+            "{0} contains the data of the old {osd}: once that is stopped, unmount the folder or move it away, or delete it \
+             if nobody needs it (`rm -r {0}`), then run the same command again",
+            data.display()
+        );
+    }
+    Ok(())
+}
+
 /// Removes the folder of an OSD, or the link to it, and its settings. The data itself stays.
 pub(super) fn detach(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
+    check_detachable(dir, osd)?;
     let data = dir.data(osd);
     let removed = match fs::symlink_metadata(&data) {
-        Ok(meta) if meta.is_symlink() => fs::remove_file(&data),
-        Ok(_) => fs::remove_dir_all(&data),
+        Ok(meta) if meta.is_symlink() => fs::remove_file(&data).and_then(|()| durable::sync_parent(&data)),
+        Ok(_) => fs::remove_dir_all(&data).and_then(|()| durable::sync_parent(&data)),
         Err(_) => Ok(()),
     };
     removed.with_context(|| format!("cannot remove {}", data.display()))?;
@@ -186,6 +237,28 @@ mod tests {
         let refused = rm(&dir, "osd.3", true).map_err(|e| e.to_string());
         let _ = fs::remove_dir_all(&root);
         assert!(refused.as_ref().is_err_and(|why| why.contains("belongs to daemon osd.4")), "{refused:?}");
+    }
+
+    #[test]
+    fn a_disk_of_another_cluster_is_not_erased() {
+        let (root, dir) = host("foreign");
+        let (data, block, uuid) = (dir.make_data(&Daemon::Osd(3)).unwrap(), root.join("disk"), Uuid([1; 16]));
+        fs::File::create(&block).unwrap().set_len(100 << 20).unwrap();
+        fs::write(data.join("uuid"), uuid.to_string()).unwrap();
+        let meta = [("fsid".to_owned(), "g".to_owned())].into();
+        Store::mkfs_on(&DevicePaths { block, ..DevicePaths::default() }, &data, uuid, meta).unwrap();
+        let refused = rm(&dir, "osd.3", true).unwrap_err().to_string();
+        let _ = fs::remove_dir_all(&root);
+        assert!(refused.contains("belongs to cluster g"), "{refused}");
+    }
+
+    #[test]
+    fn a_folder_that_contains_its_store_is_not_detached() {
+        let (root, dir) = host("mounted");
+        let store = dir.make_data(&Daemon::Osd(3)).unwrap().join("store");
+        fs::create_dir(&store).unwrap();
+        assert!(detach(&dir, &Daemon::Osd(3)).is_err() && store.exists());
+        let _ = fs::remove_dir_all(&root);
     }
 
     #[test]

@@ -8,18 +8,19 @@ use std::time::{Duration, Instant};
 use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
+use types::Uuid;
 
 use super::add::{is_up, make, number_of, other_host, refuse_old_data};
 use super::faster::{self, Faster};
 use super::place::{Place, is_unfinished};
-use super::remove::{check_folder, detach};
+use super::remove::{check_detachable, check_folder, detach};
 use crate::dir::{ClusterDir, Daemon};
 use crate::host::turn::Turn;
 use crate::host::{Cluster, service, wait};
 use crate::net::links;
-use crate::{interrupt, lock};
+use crate::{interrupt, lock, tools};
 
-const PEERING_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PEERING_TIMEOUT: Duration = Duration::from_secs(10);
 /// For primaries to say where unfound objects may be.
 const PG_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -56,6 +57,13 @@ fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster:
     }
     let known = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
     if known["osd_fsid"] != new.uuid.as_str() {
+        let elsewhere = known["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname());
+        // A destroyed one has nothing to lose.
+        let has_data = known["osd_fsid"] != Uuid::default().to_string();
+        if let Some(host) = elsewhere.filter(|_| !force && has_data && dir.find(osd).is_err()) {
+            bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
+        }
+        check_detachable(dir, osd)?;
         let weight = weight_for(&mut cluster, id, new.size(dir)?)?;
         let pgs = if is_up(&mut cluster, id)? { wait::pgs_on(&mut cluster, id.into())? } else { BTreeSet::new() };
         service::stop(dir, osd)?;

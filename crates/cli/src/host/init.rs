@@ -94,10 +94,10 @@ fn unfinished(dir: &ClusterDir) -> PathBuf {
     dir.state_file("unfinished")
 }
 
-/// Refuses to overwrite the files of another cluster, and marks what is written from now on as our own.
+/// Refuses to overwrite the files of another cluster.
 pub(super) fn refuse_other_cluster(dir: &ClusterDir) -> Result<()> {
-    let ours = unfinished(dir);
-    if ours.exists() {
+    // Stores are made only after `finish`.
+    if unfinished(dir).exists() && !dir.daemons()?.iter().any(|daemon| dir.may_have_store(daemon)) {
         return Ok(());
     }
     let conf = dir.conf_file();
@@ -113,7 +113,19 @@ pub(super) fn refuse_other_cluster(dir: &ClusterDir) -> Result<()> {
             dir.data(daemon).display()
         );
     }
-    write_file(&ours, "")
+    Ok(())
+}
+
+/// Marks the files that are written from now on as our own. Keeps an earlier cluster's key, which may be its only copy.
+pub(super) fn begin(dir: &ClusterDir) -> Result<()> {
+    let keyring = dir.keyring_file();
+    if keyring.exists() && !unfinished(dir).exists() {
+        let mut names = (1..u32::MAX).map(|n| keyring.with_added_extension(format!("old{n}")));
+        let kept = names.find(|name| !name.exists()).expect("a folder has fewer files");
+        store::durable::rename(&keyring, &kept).with_context(|| format!("cannot move {}", keyring.display()))?;
+        say!("the keyring of an earlier cluster is now {}", kept.display());
+    }
+    write_file(&unfinished(dir), "")
 }
 
 /// From now on, this host is part of a cluster.
@@ -130,13 +142,14 @@ pub(super) fn mon_addr(addr: IpAddr) -> String {
 
 fn write_all(dir: &ClusterDir, mon: &Daemon, addr: IpAddr, cluster_network: Option<&str>) -> Result<()> {
     let keys = keyrings::first_keys()?;
+    begin(dir)?;
     let data = dir.make_data(mon)?;
     keyrings::write(&dir.daemon_keyring(mon), &keys)?;
     let Daemon::Mon(name) = mon else { bail!("{mon} is not a monitor") };
     write_file(&data.join(FOUNDERS), &format!("{name}\n"))?;
     let folder = dir.conf_file();
     let folder = folder.parent().context("a file has a folder")?;
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    store::durable::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     keyrings::write_for_clients(dir, &keys)?;
     let mut conf = Conf::default();
     conf.set("global", "fsid", &random_uuid()?.to_string());
@@ -207,6 +220,23 @@ mod tests {
         let _ = std::fs::remove_dir_all(&root);
         assert!(without_data.contains("delete ") && without_data.contains("/mon/ceph-h"), "{without_data}");
         assert!(with_data.contains("`spirula host drain ") && !with_data.contains("delete"), "{with_data}");
+    }
+
+    #[test]
+    fn the_files_of_an_earlier_cluster_are_kept_even_after_a_failed_attempt() {
+        let root = std::env::temp_dir().join(format!("spirula-host-earlier-{}", std::process::id()));
+        let dir = ClusterDir::host(&root).unwrap();
+        ["etc/ceph", "var/lib/ceph"].iter().for_each(|folder| std::fs::create_dir_all(root.join(folder)).unwrap());
+        refuse_other_cluster(&dir).unwrap();
+        write_file(&dir.conf_file(), "").unwrap();
+        assert!(refuse_other_cluster(&dir).is_err());
+        write_file(&dir.keyring_file(), "key").unwrap();
+        begin(&dir).unwrap();
+        assert_eq!(std::fs::read(dir.keyring_file().with_added_extension("old1")).unwrap(), b"key");
+        refuse_other_cluster(&dir).expect("it may be repeated");
+        std::fs::create_dir(dir.make_data(&Daemon::Mon("h".to_owned())).unwrap().join("store")).unwrap();
+        assert!(refuse_other_cluster(&dir).is_err());
+        std::fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]

@@ -154,9 +154,10 @@ fn write_all(dir: &ClusterDir, name: &str, addr: IpAddr, answer: &Value) -> Resu
     // An address outside the cluster's networks is an error now, not when the first OSD starts.
     addresses::choose(&conf, "osd.0", &[])?;
     let keyring = Keyring::parse(text("keyring")?).map_err(|e| anyhow!("invalid keyring from the monitors: {e}"))?;
+    init::begin(dir)?;
     let folder = dir.conf_file();
     let folder = folder.parent().context("a file has a folder")?;
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    store::durable::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     keyrings::write_for_clients(dir, &keyring)?;
     if answer["mon"] == true {
         conf.set(&mon.to_string(), "mon_addr", &init::mon_addr(addr));

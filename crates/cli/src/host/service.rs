@@ -1,5 +1,7 @@
 //! Starts this host's daemons: through systemd, which also does so at boot, or directly where there is no systemd.
 
+use std::fs::File;
+use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -67,6 +69,16 @@ fn program() -> Result<PathBuf> {
     std::env::current_exe().context("cannot find the path of this program")
 }
 
+/// Syncs this program, which may have been copied a moment ago. After a power failure, no other may be able to open the stores.
+pub(crate) fn sync_program() -> Result<()> {
+    let program = program()?;
+    match File::open(&program).and_then(|file| file.sync_all()).and_then(|()| store::durable::sync_parent(&program)) {
+        // Read-only file systems cannot be synced.
+        Err(e) if matches!(e.kind(), ErrorKind::InvalidInput | ErrorKind::ReadOnlyFilesystem) => Ok(()),
+        synced => synced.with_context(|| format!("cannot sync {}", program.display())),
+    }
+}
+
 /// Whether a package has installed the units.
 fn is_packaged(dir: &ClusterDir) -> bool {
     ["lib", "usr/lib"].iter().any(|lib| dir.root().join(lib).join("systemd/system/spirula.target").exists())
@@ -95,10 +107,11 @@ pub(crate) fn use_this_program(dir: &ClusterDir) -> Result<()> {
 
 /// Writes the units and the configuration of `logrotate`, unless a package has installed them.
 pub(crate) fn install(dir: &ClusterDir) -> Result<()> {
+    sync_program()?;
     let program = program()?;
     let ours = |text: &str| text.replace(PROGRAM, &program.display().to_string());
     for folder in [dir.run(), dir.logs()] {
-        std::fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        store::durable::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     }
     let logrotate = dir.root().join("etc/logrotate.d");
     if logrotate.is_dir() && !logrotate.join("00-spirula").exists() {

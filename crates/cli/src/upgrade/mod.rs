@@ -72,8 +72,9 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
         plan.print_rest();
         return Ok(());
     }
-    if dir.is_host() {
-        service::use_this_program(dir)?;
+    match dir.is_host() {
+        true => service::use_this_program(dir)?,
+        false => service::sync_program()?,
     }
     let old = OldProgram::find(dir, &plan.restart)?;
     let mut before = resumed.map_or_else(|| settle(dir, None), Ok)?;

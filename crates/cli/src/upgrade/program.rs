@@ -52,9 +52,10 @@ fn keep(running: &Path, program: Option<&Path>, previous: &Path) -> io::Result<(
     let written = match program {
         Some(program) => symlink(program, &temporary),
         None => std::fs::copy(running, &temporary)
-            .and_then(|_| std::fs::set_permissions(&temporary, PermissionsExt::from_mode(0o755))),
+            .and_then(|_| std::fs::set_permissions(&temporary, PermissionsExt::from_mode(0o755)))
+            .and_then(|()| File::open(&temporary)?.sync_all()),
     };
-    written.and_then(|()| std::fs::rename(&temporary, previous)).inspect_err(|_| {
+    written.and_then(|()| store::durable::rename(&temporary, previous)).inspect_err(|_| {
         let _ = std::fs::remove_file(&temporary);
     })
 }
