@@ -111,3 +111,33 @@ def store_tools_leave_the_wrong_store_alone(t):
         before = (store / 'kv').read_bytes()
         c.run(t.binary, 'store', 'remove-pg', '--dir', store, pg)
         assert (store / 'kv').read_bytes() == before
+
+
+@test
+def a_copied_folder_neither_joins_nor_changes_the_running_cluster(t):
+    with Cluster(t.binary) as c:
+        write(c)
+        c.down()
+        copy = Path(c.folder, 'copy')
+        c.run('cp', '-a', '--sparse=always', c.dir, copy)
+        c.up()
+        c.stop('osd.1')
+        try:
+            for args in ['rados', '-p', 'p', 'rm', 'o'], ['start', 'osd.1'], ['up']:
+                assert 'a copy of this cluster' in c.run(t.binary, *args, '--dir', copy, rc=1).errors
+        finally:
+            c.run(t.binary, 'down', '--dir', copy)
+        check(c)
+
+
+@test
+def a_cluster_that_is_renamed_while_it_runs_can_be_stopped(t):
+    with Cluster(t.binary) as c:
+        write(c)
+        moved = Path(c.dir).rename(Path(c.folder, 'moved'))
+        try:
+            assert 'stopped 4 daemons' in c.run(t.binary, 'down', '--dir', moved).text
+        finally:
+            moved.rename(c.dir)
+        c.up()
+        check(c)

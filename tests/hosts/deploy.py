@@ -409,6 +409,8 @@ STEPS = [
     mistakes.a_stopped_osd_of_another_host_is_not_replaced,
     mistakes.the_old_disk_is_not_erased_as_a_faster_one,
     mistakes.the_last_copy_on_a_purged_osd_is_not_erased,
+    mistakes.force_does_not_remove_a_monitor_that_the_quorum_needs,
+    mistakes.a_host_with_data_in_another_bucket_is_not_removed,
     a_disk_is_replaced,
     the_latest_writes_are_not_given_up,
     a_disk_is_removed,

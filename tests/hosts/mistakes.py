@@ -1,4 +1,4 @@
-"""Steps of `deploy.py`: commands that name the wrong OSD or disk erase nothing."""
+"""Steps of `deploy.py`: commands that name the wrong OSD, disk or host destroy nothing."""
 
 from __future__ import annotations
 
@@ -53,3 +53,21 @@ def the_last_copy_on_a_purged_osd_is_not_erased(d: Deployment) -> None:
     d.wait_clean()
     assert d.client.ok("rados", "-p", "single", "get", "only", "-") == Path("/etc/hostname").read_text()
     d.client.ok(*ceph, "rm", "single", "single", "--yes-i-really-really-mean-it")
+
+
+def force_does_not_remove_a_monitor_that_the_quorum_needs(d: Deployment) -> None:
+    _, wrong, lost = d.hosts
+    lost.spirula("stop", f"mon.{lost.name}")
+    until("two monitors", lambda: len(d.ceph("quorum_status")["quorum"]) == 2)
+    line = wrong.refused("host", "rm", wrong.name, "--force")
+    assert "would break quorum" in line, line
+    lost.spirula("start", f"mon.{lost.name}")
+    until("three monitors", lambda: len(d.ceph("quorum_status")["quorum"]) == 3)
+
+
+def a_host_with_data_in_another_bucket_is_not_removed(d: Deployment) -> None:
+    name = d.hosts[2].name
+    d.client.ok("ceph", "osd", "crush", "rename-bucket", name, f"{name}-ssd")
+    line = d.hosts[0].refused("host", "rm", name)
+    assert "still has data" in line, line
+    d.client.ok("ceph", "osd", "crush", "rename-bucket", f"{name}-ssd", name)

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -363,7 +363,8 @@ pub fn write_file(path: &Path, text: &str) -> Result<()> {
     if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    write_with_mode(path, text, 0o666)
+    // Somebody may have put a key into it, and hidden it from others.
+    write_with_mode(path, text, path.metadata().map_or(0o666, |old| old.mode() & 0o777))
 }
 
 /// The same for a file that only its owner can read.
@@ -381,6 +382,10 @@ fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<()> {
         // One that a crash left behind may have another mode.
         let _ = std::fs::remove_file(&temporary);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+        if let Ok(old) = path.metadata() {
+            // As far as we may: its owner must still be able to read it after `sudo`.
+            let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+        }
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         store::durable::rename(&temporary, path)
@@ -415,6 +420,14 @@ mod tests {
         let later = ["text", "other"].map(|text| write_file(&folder.join("file"), text).is_ok());
         let _ = std::fs::remove_dir_all(&folder);
         assert_eq!((first.is_ok(), later), (true, [true, false]));
+    }
+
+    #[test]
+    fn a_private_file_stays_private() {
+        let path = std::env::temp_dir().join(format!("spirula-private-{}", std::process::id()));
+        write_secret(&path, "key").and_then(|()| write_file(&path, "key and more")).unwrap();
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o600);
+        std::fs::remove_file(path).unwrap();
     }
 
     #[test]

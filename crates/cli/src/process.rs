@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 
 use crate::dir::{self, ClusterDir, Daemon};
-use crate::{asok, interrupt, osd_folder};
+use crate::{asok, conf, interrupt, osd_folder};
 
 const POLL: Duration = Duration::from_millis(10);
 /// After this time, a daemon that does not answer is looked at again.
@@ -67,14 +67,47 @@ fn all_processes() -> impl Iterator<Item = i32> {
 
 /// Whether the process `pid` is this daemon of this folder, and is running.
 fn is_daemon(pid: i32, dir: &ClusterDir, daemon: &Daemon) -> bool {
-    let Ok(cmdline) = std::fs::read(format!("/proc/{pid}/cmdline")) else { return false };
-    let args: Vec<&[u8]> = cmdline.split(|b| *b == 0).collect();
-    let name = daemon.to_string();
-    let folder = args.iter().skip_while(|a| **a != b"--dir").nth(1);
-    args.contains(&b"run-daemon".as_slice())
-        && args.contains(&name.as_bytes())
-        && folder.is_some_and(|folder| dir::is_same(Path::new(std::ffi::OsStr::from_bytes(folder)), dir.root()))
+    daemon_of(pid).is_some_and(|(its, folder)| its == *daemon && is_in(pid, &folder, dir))
         && state(pid) == State::Running
+}
+
+/// The daemon and the folder on a process's command line.
+fn daemon_of(pid: i32) -> Option<(Daemon, PathBuf)> {
+    let cmdline = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let mut args: Vec<&[u8]> = cmdline.split(|b| *b == 0).skip_while(|arg| *arg != b"run-daemon").collect();
+    let at = args.windows(2).position(|pair| pair[0] == b"--dir")?;
+    let folder = std::ffi::OsStr::from_bytes(args.remove(at + 1)).into();
+    Some((args.iter().find_map(|arg| str::from_utf8(arg).ok()?.parse().ok())?, folder))
+}
+
+/// Whether a daemon that was started in `folder` belongs to `dir`. If that was renamed since, its open log shows where it is.
+fn is_in(pid: i32, folder: &Path, dir: &ClusterDir) -> bool {
+    let log = || std::fs::read_link(format!("/proc/{pid}/fd/2")).unwrap_or_default();
+    let has_moved = || !folder.exists() && log().ancestors().nth(2).is_some_and(|now| dir::is_same(now, dir.root()));
+    dir::is_same(folder, dir.root()) || !dir.is_host() && has_moved()
+}
+
+/// Refuses a folder while a copy of it runs. The two have the same ports and keys, so its daemons would join the other
+/// cluster, and its clients would change that.
+pub(crate) fn refuse_running_copy(dir: &ClusterDir) -> Result<()> {
+    let identity = |dir: &ClusterDir| {
+        let conf = dir.conf().ok()?;
+        Some((conf.get("global", "fsid")?.to_owned(), *conf::monitors(&conf, "client.admin").ok()?.first()?))
+    };
+    let Some(ours) = identity(dir).filter(|_| !dir.is_host()) else { return Ok(()) };
+    for pid in all_processes() {
+        if let Some((_, folder)) = daemon_of(pid)
+            && !is_in(pid, &folder, dir)
+            && dir::is_same(format!("/proc/{pid}/ns/net").as_ref(), "/proc/self/ns/net".as_ref())
+            && identity(&ClusterDir::new(&folder)?).as_ref() == Some(&ours)
+        {
+            bail!(
+                "the ports of {dir} are in use by a copy of this cluster: stop that first, with `spirula down --dir {}`",
+                folder.display()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Whether a process was stopped by a signal, and waits for SIGCONT.
@@ -143,6 +176,7 @@ fn survived(daemon: &Daemon, pid: i32, timeout: Duration) -> String {
 /// # Errors
 /// If the process cannot be created. [`wait_ready`] reports later errors.
 pub fn spawn(dir: &ClusterDir, daemon: &Daemon) -> Result<Child> {
+    refuse_running_copy(dir)?;
     // A socket left by a killed process would look like a daemon that answers.
     let _ = std::fs::remove_file(dir.socket(daemon));
     let program = std::env::current_exe().context("cannot find the path of this program")?;

@@ -151,7 +151,7 @@ pub(super) fn drain(dir: &ClusterDir, name: &str) -> Result<()> {
     interrupt::catch();
     let mut cluster = Cluster::open(dir)?;
     let host = find(&mut cluster, name)?;
-    let osds = host.ids(|_| true);
+    let osds = osds_on(&mut cluster, name, &host)?;
     if osds.is_empty() {
         say!("{name} has no OSDs");
         return Ok(());
@@ -168,6 +168,10 @@ pub(super) fn rm(dir: &ClusterDir, name: &str, force: bool) -> Result<()> {
     let up = host.ids(|osd| osd.is_up);
     if !force {
         check_unneeded(&mut cluster, name, &host)?;
+    }
+    // Even with --force: without a quorum, nothing could undo it.
+    if let Some(why) = mon_needed(&mut cluster, name)? {
+        bail!("{name} still has a monitor that is needed: {why}; nothing was changed");
     }
     if !is_this && !up.is_empty() {
         bail!("{} still run: first stop the host, with `spirula host stop` on {name}; nothing was changed", names(&up));
@@ -222,19 +226,26 @@ pub(crate) fn purge(cluster: &mut Cluster, osd: i64, force: bool) -> Result<()> 
     cluster.ask(&json!({"prefix": "osd purge", "id": osd.to_string(), "force": force})).map(drop)
 }
 
-/// Refuses to remove a host on which data or the quorum depends.
+/// Refuses to remove a host on which data depends.
 fn check_unneeded(cluster: &mut Cluster, name: &str, host: &Host) -> Result<()> {
-    if let Some(why) = wait::unsafe_to_destroy(cluster, &host.ids(|_| true))? {
+    let osds = osds_on(cluster, name, host)?;
+    if let Some(why) = wait::unsafe_to_destroy(cluster, &osds)? {
         bail!(
             "{name} still has data that would be lost: {why}; move it away with `spirula host drain {name}`, or wait for the \
              recovery; nothing was changed"
         );
     }
-    let needed = if host.monitor.is_some() { mon_needed(cluster, name)? } else { None };
-    match needed {
-        Some(why) => bail!("{name} still has a monitor that is needed: {why}; nothing was changed"),
-        None => Ok(()),
-    }
+    Ok(())
+}
+
+/// The OSDs in a host's bucket, and those that last ran on it but are in another one, such as `host1-ssd`.
+fn osds_on(cluster: &mut Cluster, name: &str, host: &Host) -> Result<Vec<i64>> {
+    let metadata = cluster.json(json!({"prefix": "osd metadata"}))?;
+    let there = metadata.as_array().into_iter().flatten().filter(|osd| osd["hostname"] == name);
+    let mut osds: Vec<i64> = there.filter_map(|osd| osd["id"].as_i64()).chain(host.ids(|_| true)).collect();
+    osds.sort_unstable();
+    osds.dedup();
+    Ok(osds)
 }
 
 /// Why the cluster cannot do without a monitor; `None` if it can.

@@ -32,7 +32,8 @@ pub(crate) use self::keys::KeyOptions;
 use self::keys::NoAccess;
 use self::session::NotOpen;
 use crate::conf;
-use crate::dir::ClusterDir;
+use crate::dir::{self, ClusterDir};
+use crate::process;
 pub use session::Session;
 #[cfg(test)]
 pub(crate) use session::wait_for_clients;
@@ -175,12 +176,21 @@ impl Connect {
         Ok((conf, addrs))
     }
 
+    /// Refuses the configuration of a stopped cluster, if a copy of that would answer.
+    fn refuse_stopped_copy(&self) -> Result<()> {
+        let dir = dir::of_conf(&self.conf_file()).filter(|_| self.mon_host.is_none() && self.settings.is_none());
+        let is_stopped =
+            |dir: &ClusterDir| dir.daemons().is_ok_and(|all| all.iter().all(|d| process::pid(dir, d).is_none()));
+        dir.filter(|dir| !dir.is_host() && is_stopped(dir)).map_or(Ok(()), |dir| process::refuse_running_copy(&dir))
+    }
+
     /// Opens a session, and waits until a monitor has answered.
     ///
     /// # Errors
     /// One line: what could not be reached, why, and what to do. [`NoAccess`] if it is about a key.
     pub fn open(&self) -> Result<Session> {
         let (conf, addrs) = self.monitors()?;
+        self.refuse_stopped_copy()?;
         let who = self.entity();
         let mon_host: Vec<String> = addrs.iter().map(ToString::to_string).collect();
         let is_local = addrs.iter().all(|addr| addr.sock.is_some_and(|sock| sock.ip().is_loopback()));
