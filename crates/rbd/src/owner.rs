@@ -273,7 +273,8 @@ impl Image {
         Ok(())
     }
 
-    /// EROFS if another client owns the lock and answers. The watch of one that was killed lasts a while longer.
+    /// EROFS if another client owns the lock. One that is silent may be dead or only slow, so this waits until it answers or
+    /// its watch ends.
     pub(crate) fn refuse_other_owner(&self) -> Result<()> {
         if !self.header()?.has(features::EXCLUSIVE_LOCK) {
             return Ok(());
@@ -283,8 +284,13 @@ impl Image {
             return Ok(());
         };
         let is_its = |(client, _): &(u64, u64)| client.cast_signed() == locker.who.num;
-        let answers = is_alive(&self.meta, &oid, &locker)? && !self.silent_watches()?.iter().any(is_its);
-        if answers { Err(EROFS) } else { Ok(()) }
+        while is_alive(&self.meta, &oid, &locker)? {
+            // Its watch may have ended just before the notify.
+            if !self.silent_watches()?.iter().any(is_its) && is_alive(&self.meta, &oid, &locker)? {
+                return Err(EROFS);
+            }
+        }
+        Ok(())
     }
 
     /// Acquires the lock for a watch. If that is lost at the same time, we do not own the lock afterwards.
