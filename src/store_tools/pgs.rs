@@ -1,11 +1,12 @@
 //! Exports, imports and removes the PGs of a stopped OSD.
 
-use std::fs::{self, File};
-use std::io::{BufReader, BufWriter};
+use std::fs::File;
+use std::io::{BufReader, BufWriter, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use cli::args::StoreArg;
+use cli::tools::export_file::ExportFile;
 use os::ObjectRead;
 use osd::offline::Offline;
 use pg::export_import;
@@ -19,22 +20,10 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
         bail!("{} already exists", file.display());
     }
     let origin = Offline::open(store)?.origin(id)?;
-    let unfinished = file.with_added_extension("unfinished");
-    if unfinished.exists() {
-        bail!(
-            "{} exists: another export is writing it, or was interrupted; in that case remove it",
-            unfinished.display()
-        );
-    }
-    let out = File::create_new(&unfinished).with_context(|| format!("cannot create {}", unfinished.display()))?;
-    let result = write(store, origin, out, skip_unreadable);
-    match &result {
-        Ok(_) => {
-            store::durable::rename(&unfinished, file).with_context(|| format!("cannot create {}", file.display()))?
-        }
-        Err(_) => drop(fs::remove_file(&unfinished)),
-    }
-    let totals = result?;
+    let cannot_create = || format!("cannot create {}", file.display());
+    let out = ExportFile::create_new(file).with_context(cannot_create)?;
+    let totals = write(store, origin, &out.file, skip_unreadable)?;
+    out.finish().with_context(cannot_create)?;
     cli::say!("exported PG {pgid} to {}: {totals}", file.display());
     Ok(0)
 }
@@ -42,7 +31,7 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
 fn write(
     store: &Store,
     origin: export_import::Head,
-    out: File,
+    out: &File,
     skip_unreadable: bool,
 ) -> Result<export_import::Totals> {
     let mut out = BufWriter::with_capacity(1 << 20, out);
@@ -58,8 +47,7 @@ fn write(
             done.totals.objects + done.totals.skipped
         );
     }
-    let out = out.into_inner().map_err(|e| e.into_error())?;
-    out.sync_all()?;
+    out.flush()?;
     Ok(done.totals)
 }
 

@@ -1,5 +1,6 @@
 """`spirula rados` copies, exports, imports and removes exactly what it is told to. Debian's clients check the results."""
 import os
+import subprocess
 import tempfile
 from pathlib import Path
 
@@ -113,6 +114,22 @@ def rados_export_that_fails_keeps_the_last_backup(t):
         limited = ['sh', '-c', 'trap "" XFSZ; ulimit -f 10; exec "$@"', 'sh']
         t.clients.run(*limited, t.binary, 'rados', '-p', io.name, 'export', backup, rc=1)
         assert (backup.read_bytes(), os.listdir(folder)) == (b'last', ['backup'])
+
+
+@test
+def rados_export_fails_if_its_snapshot_or_pool_is_removed_meanwhile(t):
+    io = t.io(pgs=1)
+    for name in 'abc':
+        io.write_full(name, b'x' * (2 << 20))
+    io.create_snap('s')
+    for args, remove in [(['-s', 's'], lambda: io.remove_snap('s')), ([], lambda: t.clients.remove_pool(t.pools.pop()))]:
+        command = [t.binary, 'rados', '-p', io.name, *args, 'export']
+        with subprocess.Popen(command, env=t.clients.env, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as export:
+            # Its first object does not fit into the pipe.
+            export.stdout.read(1)
+            remove()
+            _, errors = export.communicate(timeout=60)
+        assert export.returncode == 1 and b'was removed' in errors, (args, export.returncode, errors)
 
 
 @test

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use store::durable;
 
-pub(super) struct ExportFile {
+#[derive(Debug)]
+pub struct ExportFile {
     pub file: File,
     path: PathBuf,
     /// Where it is until it is finished; `None` if it is written in place.
@@ -17,7 +18,8 @@ pub(super) struct ExportFile {
 }
 
 impl ExportFile {
-    /// Fails with EEXIST if there is such a file.
+    /// # Errors
+    /// EEXIST if there is such a file, EBUSY if another export is writing it.
     pub fn create_new(path: &Path) -> io::Result<Self> {
         check_absent(path)?;
         Self::beside(path, 0o666, false)
@@ -25,7 +27,7 @@ impl ExportFile {
 
     /// Keeps the mode and owner of an existing file. Links, devices and pipes are written in place, and so are files in
     /// folders that we cannot change.
-    pub fn create(path: &Path) -> io::Result<Self> {
+    pub(super) fn create(path: &Path) -> io::Result<Self> {
         let Ok(old) = path.symlink_metadata() else { return Self::beside(path, 0o666, true) };
         if old.is_file() {
             // A rename would ignore that it is read-only.
@@ -58,6 +60,8 @@ impl ExportFile {
         Ok(Self { file, path: path.to_owned(), unfinished: Some(unfinished), may_replace })
     }
 
+    /// # Errors
+    /// If the file cannot be synced or renamed.
     pub fn finish(mut self) -> io::Result<()> {
         match self.file.sync_all() {
             // A pipe or a terminal.

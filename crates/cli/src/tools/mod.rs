@@ -11,7 +11,7 @@ macro_rules! outln {
 }
 
 pub mod ceph;
-mod export_file;
+pub mod export_file;
 mod given;
 mod keys;
 pub mod rados;

@@ -108,6 +108,7 @@ fn export_to(ctx: &mut Ctx, to: &mut dyn Write) -> Outcome {
             export_object(object, &contents, &mut writer).map_err(not_written)?;
         }
     }
+    super::copy::check_source_exists(ctx)?;
     writer.empty(section::POOL_END).and_then(|()| writer.0.flush()).map_err(not_written)
 }
 
@@ -235,14 +236,14 @@ fn import_object<R: Read>(ctx: &mut Ctx, reader: &mut Reader<R>, begin: Bytes) -
         return Ok(());
     }
     let what = format!("cannot write {shown}");
-    let write = |ctx: &mut Ctx, may_replace: bool| {
-        if !ctx.o.dry_run {
-            return contents.write(ctx, &object, may_replace);
-        }
-        let is_refused = !may_replace && ctx.run_if_exists(object.clone().stat(), &what)?.is_some();
-        Ok(if is_refused { Err(EEXIST) } else { Ok(()) })
+    let write = |ctx: &mut Ctx, may_replace: bool| match ctx.o.dry_run {
+        true => Ok(Ok(())),
+        false => contents.write(ctx, &object, may_replace),
     };
-    let done = match write(ctx, false)? {
+    // Asking first saves sending the data in vain.
+    let exists = ctx.session.op(object.clone().stat())?.result >= 0;
+    let created = if exists { Err(EEXIST) } else { write(ctx, false)? };
+    let done = match created {
         Err(EEXIST) if ctx.o.no_overwrite => Ok("Skipping existing"),
         Err(EEXIST) => write(ctx, true)?.map(|()| "***Overwrite***"),
         written => written.map(|()| "Write"),

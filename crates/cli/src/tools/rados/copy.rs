@@ -45,8 +45,19 @@ pub(super) fn cppool(mut o: Options) -> Outcome {
         let to = target(ctx, &object)?;
         copy(ctx, &object, &to)?;
     }
+    check_source_exists(ctx)?;
     out!("successfully copied pool {from}");
     Ok(())
+}
+
+/// Objects that are gone are skipped, and all of them seem so once their pool or snapshot is.
+pub(super) fn check_source_exists(ctx: &mut Ctx) -> Outcome {
+    let what = match ctx.session.latest_map()?.pool(ctx.pool) {
+        Some(pool) if ctx.snap == SNAP_HEAD || pool.snaps.contains_key(&ctx.snap) => return Ok(()),
+        Some(_) => "the snapshot of pool",
+        None => "pool",
+    };
+    Err(Failure(format!("{what} {} was removed meanwhile, so the copy may be incomplete", ctx.pool_name), 1))
 }
 
 /// Whether clients manage the pool's snapshots. A copy still lists those of images, but they show the current data.
