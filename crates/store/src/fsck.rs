@@ -66,7 +66,8 @@ pub fn fsck(dir: &Path) -> Vec<Finding> {
         // Take the lock only if there is a store, so that fsck creates no files.
         let superblock = Superblock::read(dir)?;
         let lock = superblock::lock(dir)?;
-        Ok((superblock, lock, open_existing(dir, Access::Read)?))
+        let devices = open_existing(dir, &superblock, Access::Read)?;
+        Ok((superblock, lock, devices))
     };
     match open() {
         Ok((superblock, _lock, devices)) => fsck_files(&devices, &superblock),

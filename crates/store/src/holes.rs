@@ -22,7 +22,7 @@ const SEARCH: u64 = 1 << 18;
 /// Tells the allocator which blocks take space on the file system.
 pub fn find(device: &dyn BlockDevice, alloc: &mut Allocator) {
     let Some(data) = device.data_ranges() else { return alloc.mark_written(device.allocated() / BLOCK) };
-    // Block 0 is never written.
+    // Block 0 never has object data.
     let mut end = 1;
     for range in data {
         alloc.mark_written(range.end.div_ceil(BLOCK));

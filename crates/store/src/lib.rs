@@ -28,6 +28,7 @@ mod compress;
 mod convert;
 mod cow;
 mod crc;
+mod data_label;
 mod device;
 mod direct_writes;
 mod discard;

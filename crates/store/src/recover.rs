@@ -10,6 +10,7 @@ use os::Coll;
 use crate::alloc::{Allocator, Phys, Run};
 use crate::bitmap::Bitmap;
 use crate::chunk_map::CountedOwners;
+use crate::data_label;
 use crate::device::{Access, Devices};
 use crate::key;
 use crate::key_filter::KeyFilter;
@@ -26,7 +27,7 @@ use crate::superblock::Superblock;
 use crate::wal::{ReplayError, Wal};
 
 /// Opens the files of an existing store. An empty file means that data was lost, and must not pass for a new store.
-pub fn open_existing(dir: &Path, access: Access) -> Result<Devices, OpenError> {
+pub fn open_existing(dir: &Path, superblock: &Superblock, access: Access) -> Result<Devices, OpenError> {
     if raw::is_linked(dir) {
         return raw::open(dir, access);
     }
@@ -36,6 +37,9 @@ pub fn open_existing(dir: &Path, access: Access) -> Result<Devices, OpenError> {
     }
     if devices.block.is_empty() {
         return Err(OpenError::EmptyFile("block"));
+    }
+    if let Some(owner) = data_label::owner(&*devices.block).filter(|owner| *owner != superblock.uuid) {
+        return Err(OpenError::ForeignData(owner));
     }
     Ok(devices)
 }

@@ -41,10 +41,10 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
     let superblock = Superblock::read(dir)?;
     let _lock = superblock::lock(dir)?;
     let disk = dir.display().to_string();
-    let mut done = match open_existing(dir, Access::Write) {
+    let mut done = match open_existing(dir, &superblock, Access::Write) {
         Ok(devices) => repair_files(&devices, &superblock, &disk, dry_run)?,
         // The data may well be intact, and the error says what to do.
-        Err(e @ OpenError::Device(_)) => return Err(e),
+        Err(e @ (OpenError::Device(_) | OpenError::ForeignData(_))) => return Err(e),
         Err(OpenError::Io(e)) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
         Err(e) => Repaired {
             repaired: Vec::new(),

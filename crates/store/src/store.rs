@@ -14,6 +14,7 @@ use types::Uuid;
 use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
 use crate::convert::convert;
+use crate::data_label;
 use crate::device::{Access, Devices, Layout};
 use crate::durable;
 use crate::holes;
@@ -74,6 +75,8 @@ pub enum OpenError {
     BadRow(String),
     #[error("`{0}` is empty: it was truncated after the store was created, and its data is lost")]
     EmptyFile(&'static str),
+    #[error("`block` belongs to another store (uuid {0}): put this store's own file back; nothing was changed")]
+    ForeignData(Uuid),
     #[error("`wal` has {len} bytes, but had at least {mark} at the last checkpoint: its end was cut off")]
     TruncatedLog { len: u64, mark: u64 },
     #[error("there is already a store in this folder")]
@@ -152,6 +155,7 @@ impl Store {
         let devices = Devices::open_files(dir, Access::Create)?;
         durable::sync_parent(&dir.join("wal"))?;
         devices.block.set_len(geometry.size)?;
+        data_label::write(&*devices.block, geometry.uuid)?;
         devices.block.sync()?;
         kv::open(devices.kv.clone(), 0)?;
         let Geometry { uuid, size, wal_ring } = *geometry;
@@ -190,7 +194,7 @@ impl Store {
         if superblock.size >= size {
             return Ok(superblock.size);
         }
-        let devices = open_existing(dir, Access::Write)?;
+        let devices = open_existing(dir, &superblock, Access::Write)?;
         devices.block.set_len(size)?;
         devices.block.sync()?;
         Superblock { size, ..superblock }.write(dir)?;
@@ -254,14 +258,14 @@ impl Store {
         File::open(dir)?.sync_all()?;
         let superblock = Superblock::read(dir)?;
         if !raw::is_linked(dir)
-            && let Err(error) = convert(dir, &open_existing(dir, Access::Write)?, &superblock)
+            && let Err(error) = convert(dir, &open_existing(dir, &superblock, Access::Write)?, &superblock)
         {
             // The store is as it was. What is wrong with it, if anything, is found when it is opened.
             tracing::warn!("{}: its metadata stays in the old format: {error}", dir.display());
         }
         // The same holds for the converted file.
         File::open(dir)?.sync_all()?;
-        let devices = open_existing(dir, Access::Write)?;
+        let devices = open_existing(dir, &superblock, Access::Write)?;
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         // Without it, older programs refuse shared blocks as damage instead of the format. So a full disk is no reason to
         // keep the store closed.
@@ -281,7 +285,7 @@ impl Store {
     pub fn open_read_only(dir: &Path, options: Options) -> Result<Self, OpenError> {
         let superblock = Superblock::read(dir)?;
         let lock = superblock::lock(dir)?;
-        let devices = scratch::over(&open_existing(dir, Access::Read)?);
+        let devices = scratch::over(&open_existing(dir, &superblock, Access::Read)?);
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         store._lock = Some(lock);
         Ok(store)

@@ -73,3 +73,33 @@ fn the_log_of_another_store_does_not_pass_for_an_empty_one() {
     let (dir, other) = (new("ours", 1), new("theirs", 2));
     assert!(refusal(&dir, "wal", &read(&other, "wal")).contains("the log belongs to another store"));
 }
+
+#[test]
+fn the_log_is_not_replayed_into_the_data_of_another_store() {
+    let (dir, other) = (new("replays", 1), new("victim", 2));
+    drop(run(&dir, &[write(SMALL + 1)]));
+    let swap = || {
+        let (ours, theirs, aside) = (dir.0.join("block"), other.0.join("block"), dir.0.join("aside"));
+        [(&ours, &aside), (&theirs, &ours), (&aside, &theirs)].map(|(from, to)| std::fs::rename(from, to).unwrap())
+    };
+    let before = read(&other, "block");
+    swap();
+    let refused = Store::open_unthreaded(&dir.0, options()).unwrap_err().to_string();
+    assert!(refused.contains("`block` belongs to another store"), "{refused}");
+    assert_eq!(store::repair(&dir.0, false).unwrap_err().to_string(), refused);
+    swap();
+    assert!(read(&other, "block") == before);
+    assert_eq!((fsck(&dir.0), fsck(&other.0)), (vec![], vec![]));
+}
+
+#[test]
+fn data_with_a_damaged_label_or_none_is_used() {
+    let dir = new("label", 1);
+    for damaged in [10..11, 0..4096] {
+        let mut block = read(&dir, "block");
+        block[damaged].fill(0);
+        std::fs::write(dir.0.join("block"), block).unwrap();
+        run(&dir, &[write(LARGE)]).close().unwrap();
+        assert_eq!(fsck(&dir.0), []);
+    }
+}
