@@ -328,6 +328,7 @@ impl Osd {
         self.check_heartbeats(cx);
         self.note_fullness(cx);
         self.report_fullness(cx);
+        self.measure_pools(cx.store);
         self.stop_backfill_if_full(cx);
         self.retry_waiting_for_space(cx);
         self.create_requested_pgs(cx);

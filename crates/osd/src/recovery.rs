@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use messages::{Body, MOSDForceRecovery, MOSDScrub2, Message};
 use node::{ConnId, Now};
-use os::ObjectRead;
-use pg::Pg;
+use os::{ObjectRead, PoolSpace};
+use pg::{Pg, PoolSize};
+use sorted::SortedMap;
 use types::options::Config;
-use types::{HObject, OsdId, SpgId};
+use types::{HObject, OsdId, PoolId, SpgId};
 
 use crate::context::Cx;
 use crate::recovery_throttle::{Allowed, ClientLatency, RecoveryThrottle};
@@ -142,6 +143,22 @@ impl Osd {
     }
 
     // --- space
+
+    /// Measures what the pools' objects take on this disk, from which PGs estimate the space for a backfill.
+    pub(crate) fn measure_pools(&mut self, store: &dyn ObjectRead) {
+        let mut sizes: SortedMap<PoolId, PoolSize> = SortedMap::new();
+        for pg in self.pgs.values().filter(|pg| !pg.is_deleting()) {
+            let size = sizes.entry(pg.id().pgid.pool).or_default();
+            size.logical = size.logical.saturating_add(pg.logical_bytes());
+        }
+        for (pool, PoolSpace { allocated, compressed, .. }) in store.space_by_pool() {
+            // A new copy is compressed as the pool says now.
+            let saved = compressed.original.saturating_sub(compressed.allocated);
+            let expands_by = if self.compression.contains_key(&pool) { 0 } else { saved };
+            sizes.entry(pool).or_default().on_disk = allocated + expands_by;
+        }
+        self.space.set_pool_sizes(sizes);
+    }
 
     /// Whether the disk stays below `backfillfull_ratio` with this many bytes more and with all that other backfills
     /// may still write.

@@ -99,5 +99,5 @@ pub use replica_read::answer_without_pg;
 pub use route::{Stray, creation_epoch, route, stray_message};
 pub use session::Session;
 pub use snap_map::clone_index;
-pub use space::PeerSpace;
+pub use space::{PeerSpace, PoolSize};
 pub use state_history::{StateTimes, add_times, dump_times};

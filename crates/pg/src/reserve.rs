@@ -305,13 +305,14 @@ impl Primary {
 
     fn request_backfill_slot(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
         let held = self.peers.info.get(&osd).map_or(0, |i| i.stats.stats.sum.num_bytes);
+        let on_disk = |bytes| env.space.bytes_on_disk(pg.id.pgid.pool, bytes);
         let m = MBackfillReserve {
             pgid: pg.id,
             query_epoch: pg.map.epoch,
             kind: MBackfillReserve::REQUEST,
             priority: self.backfill_priority(pg),
-            primary_num_bytes: pg.info.stats.stats.sum.num_bytes,
-            shard_num_bytes: held.max(0),
+            primary_num_bytes: on_disk(pg.info.stats.stats.sum.num_bytes),
+            shard_num_bytes: on_disk(held.max(0)),
         };
         env.send_osd(osd, m);
     }

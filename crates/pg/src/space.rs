@@ -14,7 +14,7 @@ use std::time::Duration;
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
-use types::{GHObject, OsdId, SpgId, osd_state};
+use types::{GHObject, OsdId, PoolId, SpgId, osd_state};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -56,6 +56,15 @@ struct SpaceReport {
     is_renewed: bool,
 }
 
+/// How large a pool's objects on one OSD are.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PoolSize {
+    /// As the statistics of PGs count them: with holes, and before compression.
+    pub logical: u64,
+    /// What a new copy of them would take on a disk.
+    pub on_disk: u64,
+}
+
 /// The free space of this OSD and its peers; one for all PGs of the OSD.
 #[derive(Debug)]
 pub struct PeerSpace {
@@ -71,6 +80,8 @@ pub struct PeerSpace {
     in_flight: SortedMap<OsdId, BTreeMap<SpgId, u64>>,
     /// How many primaries share an OSD's free space.
     primaries: u64,
+    /// The pools on this OSD, as last measured.
+    pool_sizes: SortedMap<PoolId, PoolSize>,
 }
 
 impl Default for PeerSpace {
@@ -82,6 +93,7 @@ impl Default for PeerSpace {
             full: SortedSet::new(),
             in_flight: SortedMap::new(),
             primaries: 1,
+            pool_sizes: SortedMap::new(),
         }
     }
 }
@@ -90,6 +102,22 @@ impl PeerSpace {
     /// Sets the free space and the size of our own store.
     pub fn set_local(&mut self, free: u64, size: u64) {
         (self.local_free, self.local_size) = (free, size);
+    }
+
+    /// Sets how large the pools on this OSD are.
+    pub fn set_pool_sizes(&mut self, sizes: SortedMap<PoolId, PoolSize>) {
+        self.pool_sizes = sizes;
+    }
+
+    /// An estimate of the space that a backfill of so many bytes of a pool takes.
+    ///
+    /// Unlike in Ceph, holes and compression count, or a disk could not take back what it had. If the estimate is too low, the
+    /// target stops the backfill at `backfillfull_ratio`.
+    pub(crate) fn bytes_on_disk(&self, pool: PoolId, logical: i64) -> i64 {
+        match self.pool_sizes.get(&pool).filter(|size| size.on_disk < size.logical) {
+            Some(size) => (i128::from(logical) * i128::from(size.on_disk) / i128::from(size.logical)) as i64,
+            None => logical,
+        }
     }
 
     fn reserve(&self) -> u64 {

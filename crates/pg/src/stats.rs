@@ -38,6 +38,11 @@ impl Pg {
             }
     }
 
+    /// The size of this copy's objects, with holes and before compression.
+    pub fn logical_bytes(&self) -> u64 {
+        self.pg.info.stats.stats.sum.num_bytes.max(0).cast_unsigned()
+    }
+
     /// The size of the omap of this PG's objects, as the last deep scrub found it.
     pub fn omap_bytes(&self) -> i64 {
         self.pg.info.stats.stats.sum.num_omap_bytes.max(0)

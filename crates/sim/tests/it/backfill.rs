@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
 use sim::{Cluster, Plan};
 
@@ -97,4 +98,56 @@ fn a_target_without_room_says_so_and_is_filled_when_there_is_room() {
     assert!(c.report().contains("toofull"), "{}", c.report());
     c.command(&json!({"prefix": "osd set-backfillfull-ratio", "ratio": 0.9}));
     c.settle();
+}
+
+const DISK_BYTES: u64 = 64 << 20;
+
+/// Three of four OSDs have the only PG, whose objects are together larger than a disk. Returns one of the three.
+fn with_more_than_a_disk(mode: &str, fill: impl Fn(ObjectOp) -> ObjectOp) -> (Cluster, usize) {
+    let mut plan = Plan { osds: 4, model_disks: false, disk_bytes: DISK_BYTES, ..Plan::default() };
+    let options = [("osd_min_pg_log_entries", "3"), ("osd_max_pg_log_entries", "3"), ("osd_pg_log_trim_min", "1")];
+    plan.options.extend(options.map(|(name, value)| (name.into(), value.into())));
+    plan.options.push(("osd_recovery_max_chunk".into(), "1048576".into()));
+    let mut c = Cluster::new(16, &plan);
+    c.wait_up(4);
+    c.create_pool(1);
+    set_compression(&mut c, mode);
+    c.wait_clean();
+    let Reply::Pool(pool) = c.ask(Request::FindPool(Cluster::pool_name(0))) else { panic!("no pool") };
+    for n in 0..DISK_BYTES >> 20 {
+        let reply = c.ask(Request::Op(Box::new(fill(ObjectOp::new(pool, format!("large-{n}"))))));
+        assert!(matches!(&reply, Reply::Op(r) if r.result == 0), "{reply:?}");
+    }
+    let has_data = |n: &usize| c.world.disk(c.osds[*n]).reader().space_by_pool().contains_key(&pool);
+    let member = (0..4).find(has_data).unwrap();
+    (c, member)
+}
+
+fn set_compression(c: &mut Cluster, mode: &str) {
+    c.command(
+        &json!({"prefix": "osd pool set", "pool": Cluster::pool_name(0), "var": "compression_mode", "val": mode}),
+    );
+    c.run(2);
+}
+
+#[test]
+fn holes_need_no_room_on_a_target() {
+    let (mut c, member) = with_more_than_a_disk("none", |op| op.write(1 << 20, vec![1; 4096].into()));
+    osd(&mut c, "out", member);
+    c.run(5);
+    c.wait_clean();
+    c.compare_replicas();
+}
+
+#[test]
+fn compressed_data_needs_less_room_on_a_target_as_long_as_the_pool_compresses() {
+    let (mut c, member) = with_more_than_a_disk("force", |op| op.write(0, vec![1; 1 << 20].into()));
+    set_compression(&mut c, "none");
+    osd(&mut c, "out", member);
+    c.wait_pgs(&["active+remapped+backfill_toofull"]);
+    let written = |c: &Cluster| c.osds.iter().map(|osd| c.world.disk(*osd).reader().statfs().allocated).max().unwrap();
+    assert!(written(&c) < DISK_BYTES / 8, "it is refused before it begins");
+    set_compression(&mut c, "force");
+    c.wait_clean();
+    c.compare_replicas();
 }
