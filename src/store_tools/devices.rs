@@ -12,7 +12,11 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
     let osd = std::path::absolute(osd)?;
     let daemon = osd.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse::<Daemon>().ok());
     let (Some(cluster), Some(daemon @ Daemon::Osd(id))) = (osd.parent(), daemon) else {
-        bail!("{} is not the folder of an OSD: use one such as spirula-data/osd.3", osd.display());
+        bail!(
+            "{} is not the folder of an OSD: use one such as spirula-data/osd.3; on a host, `spirula disk add` and `spirula \
+             disk replace` create stores",
+            osd.display()
+        );
     };
     let cluster = ClusterDir::open(cluster)?;
     if osd.join("store/superblock").exists() {

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use store::{KvError, OpenError, Superblock, SuperblockError, WalError};
+use store::{KvError, OpenError, Role, Superblock, SuperblockError, WalError};
 use types::{Uuid, error_chain};
 
 use crate::dir::{ClusterDir, Daemon};
@@ -118,7 +118,9 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         OpenError::Superblock(SuperblockError::Device(_)) | OpenError::Device(_) => {
             format!("{at}: {}{}", error_chain(error), replace_disk(dir, daemon))
         }
-        OpenError::Superblock(SuperblockError::OtherFormat(_)) => format!("{at}: {}", error_chain(error)),
+        OpenError::ForeignData(_) | OpenError::Superblock(SuperblockError::OtherFormat(_)) => {
+            format!("{at}: {}", error_chain(error))
+        }
         OpenError::Superblock(_)
         | OpenError::MissingSuperblock
         | OpenError::EmptyFile(_)
@@ -144,11 +146,12 @@ fn replace_disk(dir: &ClusterDir, daemon: &Daemon) -> String {
 /// What to do if a store's files are lost for good.
 fn replace_store(dir: &ClusterDir, daemon: &Daemon) -> String {
     match daemon {
-        Daemon::Osd(_) if store::is_linked(&dir.data(daemon)) => format!(
-            "create an empty store, which recovers from the other OSDs: `spirula store wipe` its devices, then `spirula \
-             store mkfs --dir {}`",
-            dir.data(daemon).display()
-        ),
+        Daemon::Osd(_) if store::is_linked(&dir.data(daemon)) => {
+            format!(
+                "if no PG needs its data, create an empty store, which recovers from the other OSDs: {}",
+                reformat(dir, daemon)
+            )
+        }
         Daemon::Osd(_) => format!(
             "move {} away and run `spirula start {daemon} --dir {dir}`: it creates an empty store, which recovers from the \
              other OSDs",
@@ -159,6 +162,24 @@ fn replace_store(dir: &ClusterDir, daemon: &Daemon) -> String {
              monitor is running, see `spirula mon rebuild --help`"
         ),
     }
+}
+
+/// The commands that give an OSD a new store on the raw devices that it has.
+fn reformat(dir: &ClusterDir, osd: &Daemon) -> String {
+    let data = dir.data(osd);
+    let (mut commands, mut options) = (Vec::new(), String::new());
+    for (role, option) in [(Role::Block, " --block"), (Role::Db, " --db"), (Role::Wal, " --wal")] {
+        let Ok(device) = std::fs::read_link(data.join(role.link())).map(|to| data.join(to)) else { continue };
+        commands.push(format!("`spirula store wipe {} --yes`", device.display()));
+        // `disk replace` takes the disk without an option.
+        let option = if dir.is_host() && role == Role::Block { "" } else { option };
+        options += &format!("{option} {}", device.display());
+    }
+    commands.push(match dir.is_host() {
+        true => format!("`spirula disk replace {osd}{options}`"),
+        false => format!("`spirula store mkfs --dir {}{options}`", data.display()),
+    });
+    commands.join(", then ")
 }
 
 /// What to do if nothing is left that identifies the OSD.
@@ -178,4 +199,28 @@ fn owner(folder: &Path) -> String {
         meta.uid(),
         meta.mode() & 0o777
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_commands_for_a_new_store_on_raw_devices_are_complete_and_fit_the_kind_of_cluster() {
+        let root = std::env::temp_dir().join(format!("spirula-reformat-{}", std::process::id()));
+        let advice = |dir: ClusterDir| {
+            let data = dir.make_data(&Daemon::Osd(3)).unwrap();
+            for (link, device) in [("block", "/dev/slow"), ("block.db", "/dev/fast")] {
+                std::os::unix::fs::symlink(device, data.join(link)).unwrap();
+            }
+            why_not_open(&WalError::OldLog.into(), &dir, &Daemon::Osd(3))
+        };
+        let (on_host, in_folder) =
+            (advice(ClusterDir::host(&root).unwrap()), advice(ClusterDir::new(&root.join("c")).unwrap()));
+        std::fs::remove_dir_all(&root).unwrap();
+        let wipe = "`spirula store wipe /dev/slow --yes`, then `spirula store wipe /dev/fast --yes`, then `spirula";
+        assert!(on_host.ends_with(&format!("{wipe} disk replace osd.3 /dev/slow --db /dev/fast`")), "{on_host}");
+        let mkfs = format!("store mkfs --dir {}/c/osd.3 --block /dev/slow --db /dev/fast`", root.display());
+        assert!(in_folder.ends_with(&format!("{wipe} {mkfs}")), "{in_folder}");
+    }
 }

@@ -137,6 +137,12 @@ pub(super) fn erased(data: &Path) -> Faster {
     [Role::Wal, Role::Db].into_iter().filter_map(linked).filter(is_erased).collect()
 }
 
+/// The kinds of faster device that an OSD's folder links to, even if they are gone, and that are not among the `new` ones.
+pub(super) fn given_up(data: &Path, new: &Faster) -> impl Iterator<Item = Role> {
+    let is_given_up = |role: &Role| data.join(role.link()).is_symlink() && new.iter().all(|(kept, _)| kept != role);
+    [Role::Db, Role::Wal].into_iter().filter(is_given_up)
+}
+
 /// Erases what an OSD with another disk had there.
 pub(super) fn clear(dir: &ClusterDir, faster: &Faster, osd: i32, uuid: &str) -> Result<()> {
     for (_, device) in faster {

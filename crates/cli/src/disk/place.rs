@@ -97,19 +97,22 @@ impl Place {
         let place = Self::parse(text)?;
         let osd = place.user(dir)?;
         let Identity { uuid, number } = match &place {
+            Self::Folder(_) if !faster.is_empty() => bail!("--db and --wal are for disks, and {text} is a folder"),
             Self::Folder(folder) => prepare_folder(dir, folder)?,
             Self::Device(device) => prepare_device(dir, device, osd)?,
         };
-        match &place {
-            Self::Folder(_) if !faster.is_empty() => bail!("--db and --wal are for disks, and {text} is a folder"),
-            Self::Folder(_) => {}
-            Self::Device(device) => faster::check(dir, device, &faster, &uuid, replaced)?,
+        if let Self::Device(device) = &place {
+            faster::check(dir, device, &faster, &uuid, replaced)?;
         }
         let is_its = |device: &Path| store::identify(device).is_some_and(|found| found.uuid.to_string() == uuid);
         if let (Place::Device(device), Some((_, other))) = (&place, faster.iter().find(|(_, other)| !is_its(other)))
             && is_its(device)
         {
-            bail!("{text} already has a store, without {}; nothing was changed", other.display());
+            bail!(
+                "{text} already has a store, without {}; nothing was changed; if all PGs are active without its OSD and no \
+                 object is unfound, `spirula store wipe {text} --yes` erases it, and `spirula disk replace` makes a new one",
+                other.display()
+            );
         }
         Ok(Prepared { place, uuid, number, faster, osd })
     }

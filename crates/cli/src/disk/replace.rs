@@ -3,6 +3,7 @@
 //! The old data is given up only when all PGs serve without it, and none may find its latest writes only there.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ::rados::{Reply, TellTarget};
@@ -46,7 +47,8 @@ fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster:
     if !force && let Some(why) = objection(&mut cluster, id)? {
         bail!("{osd} cannot be replaced now: {why}; nothing was changed; --force replaces it nevertheless");
     }
-    let faster = if faster.is_empty() { faster::left_by(dir, id, is_unfinished(dir, place, id))? } else { faster };
+    let inherits = faster.is_empty() && !Path::new(place).is_dir();
+    let faster = if inherits { faster::left_by(dir, id, is_unfinished(dir, place, id))? } else { faster };
     let mut new = Place::prepare(dir, place, faster, Some(id))?;
     if let Some(other) = new.number.or(new.osd).filter(|other| *other != id) {
         bail!("{place} is not free: it holds the data of osd.{other}; nothing was changed");
@@ -79,6 +81,9 @@ fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster:
         }
         // Its copies are lost with the disk; the check above says that others are there.
         cluster.ask(&json!({"prefix": "osd destroy", "id": id.to_string(), "yes_i_really_mean_it": true}))?;
+        for role in faster::given_up(&dir.data(osd), &new.faster) {
+            say!("{osd} no longer has a {}; --db and --wal give a new disk faster devices", role.link());
+        }
         detach(dir, osd)?;
         new.osd = None;
     }
