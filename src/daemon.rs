@@ -287,7 +287,7 @@ fn put(metadata: &mut SortedMap<String, String>, fields: impl IntoIterator<Item 
 
 fn mon_metadata(data: &Path) -> SortedMap<String, String> {
     let mut metadata = machine::metadata();
-    put(&mut metadata, machine::disk(data).iter().flat_map(|d| d.metadata()));
+    put(&mut metadata, machine::inventory(&machine::disk(data)));
     metadata
 }
 
@@ -364,9 +364,8 @@ fn run_osd(dir: &ClusterDir, daemon: &Daemon, id: i32) -> Result<i32> {
     if let (true, Ok(device)) = (is_device, block.canonicalize()) {
         metadata.insert("bluestore_bdev_dev_node".to_owned(), device.display().to_string());
     }
-    let hardware = machine::disk(&block);
-    put(&mut metadata, hardware.iter().flat_map(|d| d.metadata()));
-    put(&mut metadata, machine::store_metadata(hardware.as_ref()));
+    let [db, wal] = ["block.db", "block.wal"].map(|link| machine::disk(&data.join(link)));
+    put(&mut metadata, machine::store_metadata(machine::disk(&block).as_ref(), db.as_ref(), wal.as_ref()));
     put(
         &mut metadata,
         [

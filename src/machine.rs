@@ -95,32 +95,40 @@ fn disk_id(model: &str, serial: &str) -> String {
     format!("{model} {serial}").split_whitespace().collect::<Vec<_>>().join("_")
 }
 
-impl Disk {
-    /// The fields of `ceph osd metadata` and `ceph mon metadata` (Ceph: `get_device_metadata`).
-    pub fn metadata(&self) -> [(&'static str, String); 2] {
-        let id = if self.id.is_empty() { String::new() } else { format!("{}={}", self.name, self.id) };
-        [("devices", self.name.clone()), ("device_ids", id)]
+/// The fields of `ceph osd metadata` and `ceph mon metadata` that list a daemon's disks (Ceph: `get_device_metadata`).
+pub fn inventory<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Vec<(&'static str, String)> {
+    let by_name: SortedMap<&str, &str> = disks.into_iter().map(|disk| (&*disk.name, &*disk.id)).collect();
+    if by_name.is_empty() {
+        return Vec::new();
     }
+    let names: Vec<&str> = by_name.keys().copied().collect();
+    let known = by_name.iter().filter(|(_, id)| !id.is_empty());
+    let ids: Vec<String> = known.map(|(name, id)| format!("{name}={id}")).collect();
+    vec![("devices", names.join(",")), ("device_ids", ids.join(","))]
+}
 
-    fn store_metadata(&self) -> [(&'static str, String); 6] {
-        let rotational = u8::from(self.kind == "hdd").to_string();
-        [
-            ("rotational", rotational.clone()),
-            ("journal_rotational", rotational.clone()),
-            ("bluestore_bdev_rotational", rotational),
-            ("bluestore_bdev_type", self.kind.to_owned()),
-            ("bluestore_bdev_devices", self.name.clone()),
-            ("default_device_class", self.kind.to_owned()),
-        ]
+impl Disk {
+    fn rotational(&self) -> String {
+        u8::from(self.kind == "hdd").to_string()
     }
 }
 
-/// The fields of `ceph osd metadata` about the disk of an OSD's store, with BlueStore's names, which dashboards and Rook
+/// The fields of `ceph osd metadata` about the disks of an OSD's store, with BlueStore's names, which dashboards and Rook
 /// expect. The kernel shows no disk below the file systems of containers, for example.
-pub fn store_metadata(disk: Option<&Disk>) -> Vec<(&'static str, String)> {
+pub fn store_metadata(block: Option<&Disk>, db: Option<&Disk>, wal: Option<&Disk>) -> Vec<(&'static str, String)> {
+    let mut fields = inventory([block, db, wal].into_iter().flatten());
     // As in Ceph, each OSD has a class: monitoring programs read the columns of `ceph df` by their number.
-    let unknown = || vec![("default_device_class", "hdd".to_owned())];
-    disk.map_or_else(unknown, |disk| disk.store_metadata().into())
+    fields.push(("default_device_class", block.map_or("hdd", |disk| disk.kind).to_owned()));
+    if let Some(block) = block {
+        fields.extend([
+            ("rotational", block.rotational()),
+            ("journal_rotational", wal.or(db).unwrap_or(block).rotational()),
+            ("bluestore_bdev_rotational", block.rotational()),
+            ("bluestore_bdev_type", block.kind.to_owned()),
+            ("bluestore_bdev_devices", block.name.clone()),
+        ]);
+    }
+    fields
 }
 
 /// The fields of `ceph osd metadata` about the devices that an OSD has for its metadata (`block.db`) and its log (`block.wal`).
@@ -162,14 +170,23 @@ mod tests {
         assert_eq!(disk_id("Samsung SSD 970 ", "S4EV "), "Samsung_SSD_970_S4EV");
         assert_eq!((disk_id("", "S4EV"), disk_id("QEMU HARDDISK", "")), ("S4EV".to_owned(), String::new()));
         let disk = Disk { name: "sda".to_owned(), kind: "hdd", id: "X_1".to_owned() };
-        assert_eq!(disk.metadata().map(|(_, v)| v), ["sda", "sda=X_1"]);
+        assert_eq!(inventory([&disk]), [("devices", "sda".to_owned()), ("device_ids", "sda=X_1".to_owned())]);
     }
 
     #[test]
     fn every_osd_has_a_device_class() {
         let disk = Disk { name: "nvme0n1".to_owned(), kind: "nvme", id: String::new() };
         for (disk, class) in [(Some(&disk), "nvme"), (None, "hdd")] {
-            assert!(store_metadata(disk).contains(&("default_device_class", class.to_owned())), "{disk:?}");
+            assert!(store_metadata(disk, None, None).contains(&("default_device_class", class.to_owned())), "{disk:?}");
         }
+    }
+
+    #[test]
+    fn an_osd_lists_the_disk_of_its_metadata_and_log_once() {
+        let disk = |name: &str, kind, id: &str| Disk { name: name.to_owned(), kind, id: id.to_owned() };
+        let (slow, fast) = (disk("sdb", "hdd", "H_1"), disk("nvme0n1", "nvme", "N_2"));
+        let fields: SortedMap<_, _> = store_metadata(Some(&slow), Some(&fast), Some(&fast)).into_iter().collect();
+        let names = ["devices", "device_ids", "bluestore_bdev_devices", "rotational", "journal_rotational"];
+        assert_eq!(names.map(|name| &*fields[name]), ["nvme0n1,sdb", "nvme0n1=N_2,sdb=H_1", "sdb", "1", "0"]);
     }
 }

@@ -33,6 +33,7 @@ impl std::error::Error for UnknownTarget {}
 
 /// Codes of health checks that `explain` has causes for. They are valid targets even if they are not raised.
 pub(crate) const CODES: &[&str] = &[
+    "BLUEFS_SPILLOVER",
     "MON_CLOCK_SKEW",
     "MON_DISK_CRIT",
     "MON_DISK_LOW",

@@ -3,8 +3,8 @@
 use node::Now;
 use osdmap::OsdMap;
 use sorted::SortedMap;
-use types::PoolId;
 use types::flags::pg_state;
+use types::{OsdStat, PoolId};
 
 use crate::health::{self, Thresholds};
 use crate::{Mgr, health_scrub};
@@ -69,6 +69,7 @@ impl Mgr {
         checks.extend(health::slow_ops(&self.slow_ops()).map(|check| ("SLOW_OPS".into(), check)));
         let trimming = health::slow_snap_trimming(&self.stats, thresholds.trimq);
         checks.extend(trimming.map(|check| ("PG_SLOW_SNAP_TRIMMING".into(), check)));
+        checks.extend(health::spillover(&self.stats).map(|check| (OsdStat::SPILLOVER.into(), check)));
         let pools = summary.pools.iter().map(|(id, p)| {
             let sum = PoolSum {
                 bytes: p.stats.sum.num_bytes.max(0) as u64,

@@ -1,8 +1,8 @@
-//! Health checks about PGs and slow operations.
+//! Health checks about PGs, slow operations, and the stores of OSDs.
 
 use sorted::SortedMap;
 use types::flags::pg_state;
-use types::{PgId, PgStat};
+use types::{OsdId, OsdStat, PgId, PgStat};
 
 use crate::digest::{HealthCheck, Severity};
 use crate::stats::PgMap;
@@ -104,6 +104,19 @@ pub fn slow_snap_trimming(pgs: &PgMap, threshold: u32) -> Option<HealthCheck> {
         count: behind.len() as u64,
         detail: lines,
     })
+}
+
+/// `BLUEFS_SPILLOVER`: OSDs whose metadata does not fit on their `block.db`.
+pub fn spillover(pgs: &PgMap) -> Option<HealthCheck> {
+    let alert = |(osd, stat): (&OsdId, &OsdStat)| {
+        // Ceph begins these lines with a space.
+        Some(format!(" osd.{osd} {}", stat.os_alerts.get(osd)?.get(OsdStat::SPILLOVER)?))
+    };
+    let mut detail: Vec<String> = pgs.osds.iter().filter_map(alert).collect();
+    let count = detail.len() as u64;
+    detail.truncate(DETAIL_MAX);
+    let summary = format!("{count} OSD(s) experiencing BlueFS spillover");
+    (count > 0).then_some(HealthCheck { severity: Severity::Warn, summary, count, detail })
 }
 
 pub(crate) fn detail(lines: impl ExactSizeIterator<Item = String>) -> Vec<String> {
@@ -291,5 +304,16 @@ mod tests {
         assert_eq!(summary(&[("osd.1", (2, 8))]).as_deref(), Some(one));
         let two = "5 slow ops, oldest one blocked for 30 sec, daemons [osd.1,osd.2] have slow ops.";
         assert_eq!(summary(&[("osd.1", (2, 8)), ("osd.2", (3, 30))]).as_deref(), Some(two));
+    }
+
+    #[test]
+    fn spillover_names_the_osds_that_report_it() {
+        let mut pgs = PgMap::default();
+        pgs.osds.insert(1, OsdStat::default());
+        assert!(spillover(&pgs).is_none());
+        let os_alerts = [(3, [(OsdStat::SPILLOVER.to_owned(), "spilled over".to_owned())].into())].into();
+        pgs.osds.insert(3, OsdStat { os_alerts, ..OsdStat::default() });
+        let HealthCheck { summary, detail, .. } = spillover(&pgs).unwrap();
+        assert_eq!([&summary, &detail.concat()], ["1 OSD(s) experiencing BlueFS spillover", " osd.3 spilled over"]);
     }
 }

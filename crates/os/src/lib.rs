@@ -17,6 +17,9 @@ mod wire;
 pub use coll::Coll;
 pub use compression::{Algorithm, Compression, CompressionMode, PoolCompression};
 pub use memstore::{ApplyError, MemStore};
-pub use read::{BLOCK, CompressedSpace, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs, blocks_touched};
+pub use read::{
+    BLOCK, CompressedSpace, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs,
+    blocks_touched,
+};
 pub use read_through::ReadThrough;
 pub use transaction::{OBJECT_SIZE_MAX, Transaction, TxOp};

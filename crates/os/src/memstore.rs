@@ -14,7 +14,9 @@ use denc::ByteStr;
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PgId, PoolId, SpgId};
 
-use crate::{Coll, OBJECT_SIZE_MAX, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs, Transaction, TxOp};
+use crate::{
+    Coll, FasterDevices, OBJECT_SIZE_MAX, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs, Transaction, TxOp,
+};
 
 const PAGE: u64 = crate::BLOCK;
 
@@ -422,6 +424,10 @@ impl ObjectRead for MemStore {
         let total = self.size.unwrap_or(10 << 30);
         let stored = self.rows.values().flat_map(BTreeMap::values).map(|o| o.space().stored).sum();
         Statfs { total, available: total.saturating_sub(stored), allocated: stored, stored, ..Statfs::default() }
+    }
+
+    fn faster_devices(&self) -> FasterDevices {
+        FasterDevices::default()
     }
 
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace> {

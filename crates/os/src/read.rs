@@ -46,6 +46,24 @@ pub struct Statfs {
     pub compressed: CompressedSpace,
 }
 
+/// The size of a device, and how much of it is in use, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DeviceSpace {
+    pub size: u64,
+    pub used: u64,
+}
+
+/// The devices that a store has beside the one for data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct FasterDevices {
+    /// `block.db`
+    pub db: Option<DeviceSpace>,
+    /// `block.wal`
+    pub wal: Option<DeviceSpace>,
+    /// Bytes of metadata that are on the device for data, because `block.db` had no space for them.
+    pub spilled: u64,
+}
+
 /// The space that a pool's objects occupy on the disk, and their logical size without holes, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PoolSpace {
@@ -120,6 +138,9 @@ pub trait ObjectRead {
 
     /// Total and used space.
     fn statfs(&self) -> Statfs;
+
+    /// The space on the devices for metadata and log, if there are any.
+    fn faster_devices(&self) -> FasterDevices;
 
     /// The space used by each pool's data. Pools without data may be missing.
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace>;

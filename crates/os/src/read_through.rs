@@ -5,7 +5,7 @@ use denc::ByteStr;
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
-use crate::{Coll, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs};
+use crate::{Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs};
 
 /// Who implements this has all of [`ObjectRead`].
 pub trait ReadThrough {
@@ -93,6 +93,10 @@ impl<T: ReadThrough> ObjectRead for T {
 
     fn statfs(&self) -> Statfs {
         self.below().statfs()
+    }
+
+    fn faster_devices(&self) -> FasterDevices {
+        self.below().faster_devices()
     }
 
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace> {

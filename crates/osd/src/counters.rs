@@ -9,7 +9,7 @@ use os::ObjectRead;
 use pg::{Latency, StateTimes};
 use types::dump::Dump;
 
-use crate::Osd;
+use crate::{Osd, metadata_space};
 
 /// Writes for other OSDs. PGs count clients' operations ([`pg::OpCounts`]).
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ impl Osd {
         let (wait, share) = self.recovery.throttle_figures();
         let recovery = Dump::obj().with("client_wait_undisturbed", wait).with("share_of_limits", share);
         let [commits, reads] = self.disk_latency.totals();
-        let store = Dump::obj()
+        let of_store = Dump::obj()
             // One write and one read at a time are measured.
             .with("commit_lat", commits.dump())
             .with("read_lat", reads.dump())
@@ -68,16 +68,9 @@ impl Osd {
             .with("bluestore_compressed", s.compressed.compressed)
             .with("bluestore_compressed_allocated", s.compressed.allocated)
             .with("bluestore_compressed_original", s.compressed.original);
-        // The store keeps its metadata and its log on the same device as data. Dashboards tell by this section what kind
-        // of store an OSD has.
-        let metadata = Dump::obj()
-            .with("db_total_bytes", s.total)
-            .with("db_used_bytes", s.internal_metadata + s.omap_allocated)
-            .with("wal_total_bytes", 0u8)
-            .with("wal_used_bytes", 0u8)
-            .with("slow_total_bytes", 0u8)
-            .with("slow_used_bytes", 0u8);
-        Dump::obj().with("bluefs", metadata).with("bluestore", store).with("osd", osd).with("recovery", recovery)
+        // Dashboards tell by this section what kind of store an OSD has.
+        let metadata = metadata_space::counters(&s, &store.faster_devices());
+        Dump::obj().with("bluefs", metadata).with("bluestore", of_store).with("osd", osd).with("recovery", recovery)
     }
 
     /// `perf histogram dump`. As in Ceph, loggers without histograms are empty.

@@ -36,6 +36,7 @@ mod map_updates;
 mod maps;
 mod markdowns;
 mod memory;
+mod metadata_space;
 mod mgr_session;
 mod mon_requests;
 mod notify_osd_down;

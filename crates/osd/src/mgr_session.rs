@@ -17,7 +17,7 @@ use types::{ENTITY_TYPE_MGR, EntityName, MgrMap, ObjectStorePerfStat, OsdStat, P
 
 use crate::context::Cx;
 use crate::sessions::Conn;
-use crate::{Osd, Timer};
+use crate::{Osd, Timer, metadata_space};
 
 /// The delay after a PG's change, so that one report covers many changes.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
@@ -236,8 +236,11 @@ impl Osd {
             ..StoreStatfs::default()
         };
         put_compressed(&mut statfs, s.compressed);
+        let warns = self.cfg.bool("bluestore_warn_on_bluefs_spillover");
+        let alerts = metadata_space::spillover(&store.faster_devices()).filter(|_| warns);
         OsdStat {
             statfs,
+            os_alerts: alerts.map(|alerts| (self.setup.whoami, alerts)).into_iter().collect(),
             num_shards_repaired: self.scrubs.repaired(),
             hb_peers: self.heartbeats.peers().into_iter().collect(),
             hb_pingtime: self.heartbeats.ping_times(),

@@ -15,6 +15,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use os::{DeviceSpace, FasterDevices};
+
 use crate::aligned::{ALIGN, AlignedBuf, is_aligned};
 use crate::alloc::Run;
 use crate::cache_guard::CacheGuard;
@@ -161,9 +163,15 @@ impl Layout {
         }
     }
 
-    /// The size of a device that only has metadata, and how much of that is in use.
-    pub fn db_space(&self) -> (u64, u64) {
-        if let Self::Raw(segments) = self { segments.db_space() } else { (0, 0) }
+    /// The space on a device that only has metadata; none if there is no such device.
+    pub fn db_space(&self) -> DeviceSpace {
+        if let Self::Raw(segments) = self { segments.db_space().unwrap_or_default() } else { DeviceSpace::default() }
+    }
+
+    pub fn faster_devices(&self) -> FasterDevices {
+        let Self::Raw(segments) = self else { return FasterDevices::default() };
+        let db = segments.db_space();
+        FasterDevices { db, wal: segments.wal_space(), spilled: db.map_or(0, |_| segments.allocated()) }
     }
 
     /// Whether free space is so scattered that metadata may soon find none.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::{Coll, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Statfs};
+use os::{Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Statfs};
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
@@ -50,6 +50,10 @@ impl Reader {
 impl ObjectRead for Reader {
     fn statfs(&self) -> Statfs {
         self.shared.statfs()
+    }
+
+    fn faster_devices(&self) -> FasterDevices {
+        self.shared.devices.layout.faster_devices()
     }
 
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace> {

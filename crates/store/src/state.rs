@@ -332,17 +332,17 @@ impl Shared {
             available = if space.is_full { 0 } else { available.min(space.left(allocated)).min(total) };
         }
         // No data fits on the device for metadata, but it counts (Ceph: `BlueStore::_get_statfs_overall`).
-        let (db_size, db_used) = self.devices.layout.db_space();
+        let db = self.devices.layout.db_space();
         if self.devices.layout.is_fragmented() {
             // Deletions go on, and make room.
             available = 0;
         }
         Statfs {
-            total: total + db_size,
+            total: total + db.size,
             available,
             allocated,
             stored: data.stored,
-            internal_metadata: internal_metadata + db_used,
+            internal_metadata: internal_metadata + db.used,
             omap_allocated: 0,
             compressed: data.compressed,
         }

@@ -47,6 +47,7 @@ pub mod stats;
 pub mod superblock;
 pub mod table;
 pub mod time;
+pub mod units;
 pub mod version;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};

@@ -186,6 +186,11 @@ pub struct OsdStat {
     pub hb_pingtime: SortedMap<OsdId, HbPing>,
 }
 
+impl OsdStat {
+    /// The key in [`Self::os_alerts`], and the health check, for metadata that does not fit on `block.db`.
+    pub const SPILLOVER: &str = "BLUEFS_SPILLOVER";
+}
+
 impl Encode for OsdStat {
     fn encode(&self, e: &mut Encoder) {
         let s = &self.statfs;

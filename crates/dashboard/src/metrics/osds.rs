@@ -92,15 +92,15 @@ fn disks(text: &mut Text, s: &Snapshot, daemons: &[(OsdId, String)]) {
     for (osd, daemon) in daemons {
         let Some(metadata) = s.osd_metadata.get(osd) else { continue };
         let of = |name: &str| metadata.get(name).map_or("", String::as_str);
-        if of("devices").is_empty() {
+        if of("bluestore_bdev_devices").is_empty() {
             continue;
         }
-        let device = format!("/dev/{}", of("devices"));
+        let device = format!("/dev/{}", of("bluestore_bdev_devices"));
         let labels = [
             ("ceph_daemon", &**daemon),
             ("device", &device),
-            ("db_device", ""),
-            ("wal_device", ""),
+            ("db_device", of("bluefs_db_dev_node")),
+            ("wal_device", of("bluefs_wal_dev_node")),
             ("instance", of("hostname")),
             ("devices", of("devices")),
             ("device_ids", of("device_ids")),
@@ -151,5 +151,17 @@ mod tests {
         let text = text.finish();
         assert!(text.contains("ceph_osd_up{ceph_daemon=\"osd.1\"}"), "{text}");
         assert!(!text.contains("osd.2"), "{text}");
+    }
+
+    #[test]
+    fn the_disk_of_an_osd_is_the_one_with_its_data() {
+        let mut snapshot = testing::snapshot(1, 1);
+        let fields = [("devices", "sda,sdb"), ("bluestore_bdev_devices", "sdb"), ("bluefs_db_dev_node", "/dev/sda1")];
+        let metadata = fields.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        snapshot.osd_metadata = [(0, Arc::new(metadata))].into();
+        let mut text = Text::default();
+        disks(&mut text, &snapshot, &[(0, "osd.0".to_owned())]);
+        let text = text.finish();
+        assert!(text.contains(r#"device="/dev/sdb",db_device="/dev/sda1",wal_device="""#), "{text}");
     }
 }

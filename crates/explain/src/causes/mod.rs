@@ -27,6 +27,7 @@ mod repairs;
 mod rule_size;
 mod slow;
 mod slow_disk;
+mod spillover;
 mod stale;
 mod uneven_weights;
 mod unfound;
@@ -68,6 +69,7 @@ const CAUSES: &[Cause] = &[
     network::find,
     flapping::find,
     repairs::find,
+    spillover::find,
     upmap::find,
     moving::find,
     no_redundancy::find,

@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use os::DeviceSpace;
 use sorted::SortedMap;
 use types::Uuid;
 
@@ -217,7 +218,8 @@ impl Disks {
         }
         let (superblock, block) = (main.superblock.clone(), self.block());
         let db = db.as_ref().map(|(device, label)| (device.clone(), label));
-        let segments = Arc::new(Segments::new(block.clone(), db, main, true)?);
+        let wal = self.get(Role::Wal).map(|wal| DeviceSpace { size: wal.len(), used: LOG_AT + superblock.wal_ring });
+        let segments = Arc::new(Segments::new(block.clone(), db, main, true)?.with_wal_space(wal));
         let devices = Devices {
             block,
             wal: Arc::new(log::LogDevice::new(self.log().clone(), LOG_AT, superblock.wal_ring)),

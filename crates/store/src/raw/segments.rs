@@ -14,6 +14,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use os::DeviceSpace;
+
 use crate::aligned::AlignedBuf;
 use crate::alloc::Allocator;
 use crate::device::BlockDevice;
@@ -63,6 +65,7 @@ pub struct Segments {
     is_crowded: AtomicBool,
     /// The free blocks of `db`.
     db_space: Option<SharedAllocator>,
+    wal_space: Option<DeviceSpace>,
     /// The free blocks of `block`; `None` while the store opens and does not know them yet.
     block_space: Mutex<Option<SharedAllocator>>,
     /// What to discard, if the device is to be told.
@@ -102,6 +105,7 @@ impl Segments {
             segment: kv.segment,
             fixed: fixed(&label),
             db_space: db.as_ref().map(space_of).transpose()?,
+            wal_space: None,
             db: db.map(|(device, _)| device),
             block,
             map: RwLock::new(Map::new(kv, !complete)),
@@ -177,10 +181,21 @@ impl Segments {
         self.fixed.iter().map(|blocks| blocks.end - blocks.start).sum::<u64>() + pieces.map(|p| p.blocks).sum::<u64>()
     }
 
-    /// The size of the device for metadata, if there is one, and how much of that is in use.
-    pub fn db_space(&self) -> (u64, u64) {
-        let size = self.db.as_ref().map_or(0, |db| db.len());
-        (size, self.db_space.as_ref().map_or(0, |space| space.lock().used() * BLOCK))
+    /// The space on the device for metadata, if there is one.
+    pub fn db_space(&self) -> Option<DeviceSpace> {
+        let (db, space) = self.db.as_ref().zip(self.db_space.as_ref())?;
+        Some(DeviceSpace { size: db.len(), used: space.lock().used() * BLOCK })
+    }
+
+    /// The same for the device that only has the log.
+    pub fn wal_space(&self) -> Option<DeviceSpace> {
+        self.wal_space
+    }
+
+    /// Says that the log has a device of its own.
+    #[must_use]
+    pub fn with_wal_space(self, wal_space: Option<DeviceSpace>) -> Self {
+        Self { wal_space, ..self }
     }
 
     /// Whether the list of segments is so long that metadata should not grow any more.

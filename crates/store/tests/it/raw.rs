@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
+use os::{Coll, FasterDevices, MemStore, ObjectRead, Transaction, TxOp};
 use sorted::SortedMap;
 use store::sim::{CrashLoss, SimDisk};
 use store::{Contents, DevicePaths, Geometry, OpenError, Options, Role, Store, fsck, identify};
@@ -86,6 +86,8 @@ fn a_store_on_three_devices_keeps_its_data_and_each_device_says_whose_it_is() {
         assert_eq!(contents(&store).unwrap(), contents(&model).unwrap());
         // Data and metadata, but not the log.
         assert_eq!((store.statfs().total, store.meta()["daemon"].as_str()), (264 * MIB, "osd.3"));
+        let FasterDevices { db, wal, spilled } = store.faster_devices();
+        assert_eq!(([db, wal].map(|device| device.unwrap().size), spilled), ([64 * MIB; 2], 0));
         drop(store);
         assert_eq!(fsck(&dir), []);
     }
@@ -340,6 +342,7 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
             change(fill(filled));
             filled += 1;
         }
+        assert_eq!(store.faster_devices().spilled > 0, matches!(place, Place::SmallDb), "{place:?}");
         (1..filled).for_each(|n| change(TxOp::Remove { coll: Coll::Meta, oid: object(n) }));
         let space = store.statfs();
         assert!(space.available > space.total / 2, "{place:?}: {space:?}");

@@ -1,0 +1,34 @@
+//! OSDs whose metadata does not fit on their `block.db` (`BLUEFS_SPILLOVER`).
+
+use types::{OsdId, OsdStat};
+
+use super::RECOVERY_TRAFFIC;
+use crate::command::Command;
+use crate::facts::Facts;
+use crate::finding::{Advice, Finding, Safety, Severity, Waiting, codes};
+use crate::{safety, words};
+
+pub fn find(f: &Facts, found: &mut Vec<Finding>) {
+    let Some(check) = f.checks.get(OsdStat::SPILLOVER).filter(|check| !check.muted) else { return };
+    let osds: Vec<OsdId> = f.osds_named_by(OsdStat::SPILLOVER).into_iter().collect();
+    let Some(&first) = osds.first() else { return };
+    let empties = format!(
+        "moves its data to other OSDs; when all PGs are clean, give osd.{first} a new store with a larger --db, and mark it in"
+    );
+    let accept = Command::manual(format!("ceph config set osd.{first} bluestore_warn_on_bluefs_spillover false"));
+    let advice = vec![
+        Advice::new(accept, "ends the warning, if the OSD is fast enough", Safety::Yes("it moves nothing".into())),
+        Advice::new(Command::out(first), empties, safety::out(f, first)).with_risk(RECOVERY_TRAFFIC),
+    ];
+    let sentence = format!("The device for the metadata of {} is too small.", words::osds(&osds));
+    found.push(Finding {
+        evidence: check.detail.iter().take(4).map(|line| line.trim().to_owned()).collect(),
+        data: "intact: the rest of the metadata is on the disk with the data".into(),
+        io: "continues, but is slower where it needs that metadata".into(),
+        waiting: Waiting::no("will not help, unless many objects are deleted"),
+        advice,
+        osds,
+        health: codes(&[OsdStat::SPILLOVER]),
+        ..Finding::new("spillover", Severity::Note, sentence)
+    });
+}
