@@ -227,3 +227,20 @@ def stores_that_are_read_only_can_be_checked_and_exported(t):
             assert 'wipe' not in repair.text + repair.errors, repair
         finally:
             subprocess.run(['blockdev', '--setrw', block], check=True)
+
+
+@test
+def metadata_that_overflows_its_device_raises_a_warning(t):
+    with Disks() as disks, Lab(t.binary, ['--osds', '1', '--set=mon_allow_pool_size_one=true']) as c:
+        c.stop('osd.0')
+        os.rename(os.path.join(c.osd(0), 'store'), os.path.join(c.folder, 'old'))
+        c.store('mkfs', '--dir', c.osd(0), '--block', disks.make('block', 1024 * MIB), '--db', disks.make('db', 64 * MIB))
+        c.start('osd.0')
+        c.pool('p', pgs=1, size=1, min_size=1)
+        for n in range(20):
+            c.rados('-p', 'p', 'setomapval', 'o%d' % n, 'key', data=os.urandom(4 * MIB))
+        c.wait('the warning', lambda: 'BLUEFS_SPILLOVER' in c.json('health')['checks'])
+        bluefs = c.json('tell', 'osd.0', 'perf', 'dump')['bluefs']
+        assert bluefs['db_total_bytes'] == 64 * MIB and 0 < bluefs['slow_used_bytes'] < 100 * MIB, bluefs
+        c.ceph('config', 'set', 'osd', 'bluestore_warn_on_bluefs_spillover', 'false')
+        c.wait('the warning to end', lambda: 'BLUEFS_SPILLOVER' not in c.json('health')['checks'])
