@@ -164,13 +164,14 @@ fn replace_store(dir: &ClusterDir, daemon: &Daemon) -> String {
     }
 }
 
-/// The commands that give an OSD a new store on the raw devices that it has.
+/// The commands that give an OSD a new store on the raw devices that it has. They lack `--yes`, so that `wipe` first shows
+/// what it would erase: after a boot, another disk may have the same name.
 fn reformat(dir: &ClusterDir, osd: &Daemon) -> String {
     let data = dir.data(osd);
     let (mut commands, mut options) = (Vec::new(), String::new());
     for (role, option) in [(Role::Block, " --block"), (Role::Db, " --db"), (Role::Wal, " --wal")] {
         let Ok(device) = std::fs::read_link(data.join(role.link())).map(|to| data.join(to)) else { continue };
-        commands.push(format!("`spirula store wipe {} --yes`", device.display()));
+        commands.push(format!("`spirula store wipe {}`", device.display()));
         // `disk replace` takes the disk without an option.
         let option = if dir.is_host() && role == Role::Block { "" } else { option };
         options += &format!("{option} {}", device.display());
@@ -218,7 +219,7 @@ mod tests {
         let (on_host, in_folder) =
             (advice(ClusterDir::host(&root).unwrap()), advice(ClusterDir::new(&root.join("c")).unwrap()));
         std::fs::remove_dir_all(&root).unwrap();
-        let wipe = "`spirula store wipe /dev/slow --yes`, then `spirula store wipe /dev/fast --yes`, then `spirula";
+        let wipe = "`spirula store wipe /dev/slow`, then `spirula store wipe /dev/fast`, then `spirula";
         assert!(on_host.ends_with(&format!("{wipe} disk replace osd.3 /dev/slow --db /dev/fast`")), "{on_host}");
         let mkfs = format!("store mkfs --dir {}/c/osd.3 --block /dev/slow --db /dev/fast`", root.display());
         assert!(in_folder.ends_with(&format!("{wipe} {mkfs}")), "{in_folder}");

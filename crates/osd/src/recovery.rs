@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use messages::{Body, MOSDForceRecovery, MOSDScrub2, Message};
 use node::{ConnId, Now};
-use os::{ObjectRead, PoolSpace};
+use os::{CompressionMode, ObjectRead, PoolSpace};
 use pg::{Pg, PoolSize};
 use sorted::SortedMap;
 use types::options::Config;
@@ -152,9 +152,10 @@ impl Osd {
             size.logical = size.logical.saturating_add(pg.logical_bytes());
         }
         for (pool, PoolSpace { allocated, compressed, .. }) in store.space_by_pool() {
-            // A new copy is compressed as the pool says now.
+            // A new copy is compressed as the pool says now; if that depends on hints, perhaps not at all.
+            let compresses = self.compression.get(&pool).is_some_and(|how| how.mode != CompressionMode::Passive);
             let saved = compressed.original.saturating_sub(compressed.allocated);
-            let expands_by = if self.compression.contains_key(&pool) { 0 } else { saved };
+            let expands_by = if compresses { 0 } else { saved };
             sizes.entry(pool).or_default().on_disk = allocated + expands_by;
         }
         self.space.set_pool_sizes(sizes);
