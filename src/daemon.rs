@@ -70,6 +70,8 @@ pub fn run(dir: &ClusterDir, daemon: &Daemon) -> Result<i32> {
 const FOUNDERS: &str = "founders";
 /// The size of a monitor's store, in a sparse file.
 const MON_STORE_BYTES: u64 = 4 << 30;
+/// How many threads of an OSD compress a large write. A host has several OSDs, which share its cores.
+const COMPRESSION_THREADS_MAX: usize = 4;
 
 /// The configured size of an OSD.
 fn osd_size(common: &Common) -> u64 {
@@ -446,6 +448,8 @@ fn open_store(
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);
+        options.compression_threads =
+            std::thread::available_parallelism().map_or(1, usize::from).min(COMPRESSION_THREADS_MAX);
     }
     StoreDisk::open(&path, options).map_err(explain)
 }

@@ -11,6 +11,7 @@ mod compression;
 mod memstore;
 mod read;
 mod read_through;
+mod residency;
 mod transaction;
 mod wire;
 
@@ -22,4 +23,5 @@ pub use read::{
     blocks_touched,
 };
 pub use read_through::ReadThrough;
+pub use residency::{ObjectRange, Residency};
 pub use transaction::{OBJECT_SIZE_MAX, Transaction, TxOp};

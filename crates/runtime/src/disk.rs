@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Coll, MemStore, ObjectRead, PoolCompression, ReadError, Transaction};
+use os::{Coll, MemStore, ObjectRange, ObjectRead, PoolCompression, ReadError, Residency, Transaction};
 use store::ReadRequest;
 use tokio::sync::mpsc;
 use types::GHObject;
@@ -72,6 +72,11 @@ pub trait Disk {
     /// Reads, including all submitted transactions.
     fn reader(&self) -> &dyn ObjectRead;
 
+    /// What of it is in memory.
+    fn residency(&self) -> &dyn Residency {
+        &InMemory
+    }
+
     /// Reads data; `None` if that would have to wait for the disk.
     fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>>;
 
@@ -117,6 +122,22 @@ pub trait BulkRead: Send + Sync {
     /// Data that is in memory. `None` if it is not, or if the object does not exist.
     fn try_read(&self, _coll: Coll, _oid: &GHObject, _off: u64, _len: u64) -> Option<Bytes> {
         None
+    }
+
+    /// Reads what [`Residency::would_wait`] is about.
+    fn prefetch(&self, _range: &ObjectRange) {}
+}
+
+/// For a disk that never has to wait.
+struct InMemory;
+
+impl Residency for InMemory {
+    fn is_cold(&self) -> bool {
+        false
+    }
+
+    fn would_wait(&self, _: &ObjectRange) -> bool {
+        false
     }
 }
 
@@ -188,6 +209,10 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
 
     fn reader(&self) -> &dyn ObjectRead {
         (**self).reader()
+    }
+
+    fn residency(&self) -> &dyn Residency {
+        (**self).residency()
     }
 
     fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - Effects are performed in order, all of them before the next input (crate `shell`).
-//! - Only [`Driver::wait`] waits. This thread reads from the disk only if that does not block.
+//! - Only [`Driver::wait`] waits, and the store for what was not prefetched. Objects are read only if that does not block.
 
 use std::future::poll_fn;
 use std::io;
@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use foldhash::HashMap;
 use msgr::LinkError;
 use node::{Input, Node, Now};
-use shell::{Dropped, Effect, LinkId, Shell};
+use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
 use store::ReadRequest;
 use tokio::net::TcpStream;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -57,6 +57,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 enum Internal {
     Dialled { link: LinkId, stream: io::Result<TcpStream> },
     ReadDone(Completion),
+    Prefetched(PrefetchId),
 }
 
 pub(crate) struct Driver<N, D> {
@@ -338,7 +339,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     /// Handles all pending inputs.
     fn settle(&mut self) {
-        while let Some(input) = self.shell.next_input(self.mono) {
+        while let Some(input) = self.shell.next_input(self.mono, self.disk.residency()) {
             self.handle(input);
         }
         self.perform_all();
@@ -385,6 +386,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             Effect::Read { token, coll, oid, off, len, fresh } => {
                 self.read(ReadRequest { token: token.0, coll, oid, off, len }, fresh);
             }
+            Effect::Prefetch { id, ranges } => self.prefetch(id, ranges),
             Effect::Dial { link, addr } => self.dial(link, addr),
             Effect::Hangup { link, unsent } => self.sockets.hang_up(link, unsent),
             Effect::Lend { link, worker, lent } => {
@@ -427,6 +429,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
         match internal {
             Internal::Dialled { link, stream } => self.dialled(link, stream),
             Internal::ReadDone(done) => self.completed.push(done),
+            Internal::Prefetched(id) => {
+                self.shell.prefetched(id);
+                self.settle();
+            }
         }
     }
 

@@ -46,7 +46,7 @@ impl RuntimeConfig {
             identity,
             admin_socket: None,
             admin: None,
-            read_threads: 4,
+            read_threads: 8,
             workers: 0,
             limits: Limits::default(),
             handle_signals: true,

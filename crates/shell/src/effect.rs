@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use messages::{Message, MessageFrame};
 use msgr::{LinkError, TxQueue};
 use node::{Endpoint, Level, Token};
-use os::{Coll, PoolCompression, Transaction};
+use os::{Coll, ObjectRange, PoolCompression, Transaction};
 use types::GHObject;
 
-use crate::{Lent, LinkId};
+use crate::{Lent, LinkId, PrefetchId};
 
 /// Something for the driver to do.
 #[derive(Debug)]
@@ -30,6 +30,12 @@ pub enum Effect {
         off: u64,
         len: u64,
         fresh: bool,
+    },
+    /// Read what the store needs for these ranges, on another thread. Answer with
+    /// [`Shell::prefetched`](crate::Shell::prefetched).
+    Prefetch {
+        id: PrefetchId,
+        ranges: Vec<ObjectRange>,
     },
     AdminReply {
         id: u64,

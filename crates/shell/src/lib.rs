@@ -13,7 +13,7 @@
 //!   advance → Step::Read         read the socket into `recv_buf`
 //!           → Step::Progress     handle the inputs, then advance again
 //! take_dirty → transmit, wrote   write the queued bytes
-//! committed, wake at next_deadline
+//! committed, prefetched, wake at next_deadline
 //! ```
 //! With workers ([`Worker`]), other threads serve the sockets of clients in the same way.
 //!
@@ -35,7 +35,7 @@ use foldhash::HashMap;
 use messages::{Body, DecodeError, Message, MessageFrame};
 use msgr::{Action, AuthVerdict, ConnKey, Credentials, Event, LinkError, Messenger, TxQueue};
 use node::{AuthReply, ConnId, Dest, Endpoint, Input, Level, Node, Now, OpenFiles, Output, Peer, Token};
-use os::ObjectRead;
+use os::{ObjectRead, Residency};
 use types::{ENTITY_TYPE_CLIENT, EntityAddrVec, EntityName};
 
 mod address;
@@ -45,6 +45,7 @@ pub mod flow;
 pub mod injected_bugs;
 mod keys;
 mod lending;
+mod prefetch;
 mod read_ahead;
 mod worker;
 
@@ -52,6 +53,7 @@ pub use address::Address;
 pub use effect::{Dropped, Effect, Step};
 pub use flow::Limits;
 pub use keys::Identity;
+pub use prefetch::PrefetchId;
 pub use worker::{Lent, Orders, Reports, Worker};
 
 use address::{ADDRESSES, join, split};
@@ -59,6 +61,7 @@ use awaiting_commit::{Committed, SendsAwaitingCommit};
 use flow::Flow;
 use keys::{Admitted, Keys, Request, Verified};
 use lending::Lending;
+use prefetch::Prefetching;
 use read_ahead::{Ahead, WithAhead};
 use worker::Report;
 
@@ -107,6 +110,7 @@ pub struct Shell<N> {
     effects: VecDeque<Effect>,
     flow: Flow,
     lending: Lending,
+    prefetching: Prefetching,
     /// What a worker has read for the message that was returned last.
     ahead: Option<Box<Ahead>>,
     reports_sends: bool,
@@ -137,6 +141,7 @@ impl<N: Node> Shell<N> {
             effects: VecDeque::new(),
             flow: Flow::new(limits),
             lending: Lending::default(),
+            prefetching: Prefetching::default(),
             ahead: None,
             reports_sends: false,
             is_exiting: false,
@@ -188,7 +193,7 @@ impl<N: Node> Shell<N> {
 
     /// What to pass to a worker. To be called for each after each turn.
     pub fn take_orders(&mut self, worker: usize) -> Option<Orders> {
-        self.lending.take_orders(worker, self.node.client_room())
+        self.lending.take_orders(worker, self.client_room())
     }
 
     fn lend(&mut self, conn: ConnId) {
@@ -202,8 +207,8 @@ impl<N: Node> Shell<N> {
 
     /// Makes an input of the next thing that a worker has reported; `false` if there is none, or if it has to wait.
     fn take_report(&mut self, now: Duration) -> bool {
-        let Self { lending, node, .. } = self;
-        let Some(report) = lending.next_report(|| node.client_room() > 0) else { return false };
+        let Self { lending, node, prefetching, .. } = self;
+        let Some(report) = lending.next_report(|| prefetching.room(node.client_room()) > 0) else { return false };
         match report {
             Report::Message { conn, msg, ahead, .. } => {
                 self.ahead = ahead;
@@ -238,8 +243,33 @@ impl<N: Node> Shell<N> {
         self.inbox.push_back(input);
     }
 
-    /// The next input for the node.
-    pub fn next_input(&mut self, now: Duration) -> Option<Input> {
+    /// The next input for the node. Messages for which `store` would wait come after an [`Effect::Prefetch`].
+    pub fn next_input(&mut self, now: Duration, store: &dyn Residency) -> Option<Input> {
+        loop {
+            if let Some(input) = self.prefetching.next_released() {
+                return Some(input);
+            }
+            let input = self.next_arrived(now)?;
+            if let Some(input) = self.prefetching.admit(now, store, input) {
+                return Some(input);
+            }
+            // It may be outdated when its message is released.
+            self.ahead = None;
+            self.effects.extend(self.prefetching.next_started().map(|(id, ranges)| Effect::Prefetch { id, ranges }));
+        }
+    }
+
+    /// The driver has finished an [`Effect::Prefetch`], with or without success.
+    pub fn prefetched(&mut self, id: PrefetchId) {
+        self.prefetching.done(id);
+    }
+
+    /// How many more bytes of clients' requests are accepted.
+    fn client_room(&self) -> u64 {
+        self.prefetching.room(self.node.client_room())
+    }
+
+    fn next_arrived(&mut self, now: Duration) -> Option<Input> {
         loop {
             if let Some(input) = self.inbox.pop_front() {
                 return Some(input);
@@ -301,7 +331,12 @@ impl<N: Node> Shell<N> {
     /// When [`Self::wake`] is due.
     pub fn next_deadline(&self) -> Option<Duration> {
         let sessions = self.transports.iter().filter_map(|d| d.messenger.next_deadline());
-        let own = [self.node.next_wakeup(), self.flow.next_deadline(), self.keys.next_deadline()];
+        let own = [
+            self.node.next_wakeup(),
+            self.flow.next_deadline(),
+            self.keys.next_deadline(),
+            self.prefetching.next_deadline(),
+        ];
         sessions.chain(own.into_iter().flatten()).min()
     }
 
@@ -315,6 +350,7 @@ impl<N: Node> Shell<N> {
             }
         }
         self.renew_tickets(now);
+        self.prefetching.wake(now);
         if self.node.next_wakeup().is_some_and(|at| at <= now) {
             self.inbox.push_back(Input::Wake);
         }
@@ -345,7 +381,7 @@ impl<N: Node> Shell<N> {
     /// A socket that had to wait and may continue: call [`Self::advance`] for it. To be called after each turn until
     /// there is none.
     pub fn resume(&mut self, now: Duration) -> Option<LinkId> {
-        if self.flow.is_idle() { None } else { self.flow.resume(now, self.node.client_room()) }
+        if self.flow.is_idle() { None } else { self.flow.resume(now, self.client_room()) }
     }
 
     /// Appends the links that have something to write to `into`, each once.
@@ -616,6 +652,7 @@ impl<N: Node> Shell<N> {
 
     fn close(&mut self, conn: ConnId) {
         self.forget(conn);
+        self.prefetching.drop_conn(conn);
         let address = (conn.0 % ADDRESSES) as usize;
         if let Some(d) = self.transports.get_mut(address) {
             d.messenger.close(ConnKey(conn.0));
@@ -659,8 +696,8 @@ impl<N: Node> Sockets for Shell<N> {
         let messenger = &mut self.transports[address].messenger;
         let Some(unsent) = messenger.transmit(key).map(|tx| tx.len()) else { return Step::Gone };
         if messenger.serves_client(key) {
-            let frame = messenger.partial_frame(key);
-            if !self.flow.may_read(now, link, frame as u64, unsent as u64, self.node.client_room()) {
+            let (frame, room) = (messenger.partial_frame(key), self.prefetching.room(self.node.client_room()));
+            if !self.flow.may_read(now, link, frame as u64, unsent as u64, room) {
                 return Step::Wait;
             }
         } else if injected_bugs::everybody_waits() && !self.flow.has_read_enough(now, link, unsent as u64) {

@@ -84,6 +84,11 @@ pub(crate) enum Event {
         incarnation: u32,
         read: Box<DiskRead>,
     },
+    Prefetched {
+        host: HostId,
+        incarnation: u32,
+        id: shell::PrefetchId,
+    },
     Feed {
         host: HostId,
         incarnation: u32,
@@ -139,6 +144,8 @@ pub struct World {
     limits: Limits,
     /// The number of workers that serve the clients of each OSD.
     pub workers: usize,
+    /// Out of 100 requests to an OSD, how many wait for a prefetch.
+    pub cold_percent: u64,
     queue: BinaryHeap<Reverse<(Duration, u64)>>,
     events: BTreeMap<u64, Event>,
     next_event: u64,
@@ -169,6 +176,7 @@ impl World {
             net: Net::new(buffer),
             limits,
             workers: [0, 1, 0, 2][(seed % 4) as usize],
+            cold_percent: [0, 0, 0, 5, 50][(seed % 5) as usize],
             queue: BinaryHeap::new(),
             events: BTreeMap::new(),
             clocks_jumped: false,
@@ -369,6 +377,7 @@ impl World {
             | Event::Wake { host, .. }
             | Event::Commit { host, .. }
             | Event::ReadDone { host, .. }
+            | Event::Prefetched { host, .. }
             | Event::HandOver { host, .. }
             | Event::Feed { host, .. } => Some(*host),
             Event::Dial { to, .. } => host::listener(self.hosts.len(), *to).map(|(host, _)| host),
@@ -394,6 +403,7 @@ impl World {
             Event::Wake { host, incarnation } => self.wake(host, incarnation),
             Event::Commit { host, incarnation } => self.commit(host, incarnation),
             Event::ReadDone { host, incarnation, read } => self.read_done(host, incarnation, *read),
+            Event::Prefetched { host, incarnation, id } => self.prefetched(host, incarnation, id),
             Event::HandOver { host, incarnation, worker } => self.handed_over(host, incarnation, worker),
             Event::Feed { host, incarnation, input } => self.step(host, incarnation, *input),
             Event::Dial { pipe, to } => self.dial_arrives(pipe, to),

@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use crate::aligned::AlignedBuf;
-use crate::alloc::Phys;
+use crate::alloc::{Phys, Run};
 use crate::device::BlockDevice;
 use crate::direct_writes::{DirectWrites, Seq};
 use crate::discard;
@@ -38,6 +38,9 @@ const UNCACHED_MIN: usize = 128 << 10;
 
 /// The maximum size of frozen overlays in memory while a checkpoint could be made.
 const FROZEN_MAX: usize = 128 << 20;
+
+/// How many runs of blocks a checkpoint frees while reads and writes wait.
+const FREED_TOGETHER: usize = 4096;
 
 /// A submitted transaction.
 #[derive(Debug)]
@@ -356,16 +359,12 @@ impl Committer {
         base.apply(&overlay, mark).map_err(|e| self.fail("a checkpoint failed", e))?;
         // Before the overlay is gone: a full log without a frozen overlay would be a failure.
         locked(&self.wal).trim(mark);
+        self.free_blocks(&overlay.freed);
         {
             let mut state = self.shared.write_state();
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
             state.layers.frozen.pop_front();
             state.layers.base_ids = overlay.next_id;
-            for &run in &overlay.freed {
-                state.alloc.lock().free(run);
-            }
-            self.shared.devices.layout.note_freed(&overlay.freed);
-            state.pending_free -= overlay.freed.iter().map(|(_, n)| n).sum::<u64>();
             state.check();
             if cfg!(debug_assertions) {
                 state.check_slowly();
@@ -374,6 +373,23 @@ impl Committer {
         self.notify_progress();
         self.shared.divide_cache();
         Ok(true)
+    }
+
+    /// Makes the blocks available that a durable checkpoint has released. After the deletion of fragmented objects there
+    /// are a million runs, so the state is locked for a part of them at a time.
+    fn free_blocks(&self, runs: &[Run]) {
+        for part in runs.chunks(FREED_TOGETHER) {
+            // Neighbours are faster to free, and whoever waits for the lock gets it meanwhile.
+            let mut part = part.to_vec();
+            part.sort_unstable();
+            {
+                let mut state = self.shared.write_state();
+                state.pending_free -= part.iter().map(|(_, n)| n).sum::<u64>();
+                let mut alloc = state.alloc.lock();
+                part.iter().for_each(|run| alloc.free(*run));
+            }
+            self.shared.devices.layout.note_freed(&part);
+        }
     }
 
     /// See [`crate::kv::KvBase::tidy`].

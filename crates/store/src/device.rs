@@ -538,6 +538,10 @@ impl BlockDevice for FileDevice {
             return Ok(false);
         }
         let read = match append(&self.file, off, n, libc::RWF_NOWAIT, out) {
+            // Some file systems do not know the flag.
+            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) && self.in_page_cache(off, n) => {
+                append(&self.file, off, n, 0, out)?
+            }
             Err(e) if matches!(e.raw_os_error(), Some(libc::EAGAIN | libc::EOPNOTSUPP | libc::EINTR)) => 0,
             other => other?,
         };

@@ -51,6 +51,16 @@ pub enum KvError {
     BadCrc(Table),
     #[error("metadata: the tree in `kv` is damaged{0}; `spirula store repair` says what to do")]
     Damaged(String),
+    /// Only with [`Wait::No`].
+    #[error("metadata: it is not in memory")]
+    NotInMemory,
+}
+
+/// Whether a look-up may wait for the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    Yes,
+    No,
 }
 
 impl KvError {
@@ -88,7 +98,12 @@ pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row, KvError>> + 'a>;
 
 /// Stores checkpoints. Readers see the state of the last [`Self::refresh`].
 pub trait KvBase: Send + Sync + fmt::Debug {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError>;
+    /// A [`RedbBase`] always waits.
+    fn get(&self, table: Table, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError>;
+    /// Whether a reader has waited for the disk since the last call.
+    fn take_waited(&self) -> bool {
+        false
+    }
     /// Rows in `from..to`.
     fn range(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Rows<'_>, KvError>;
     /// Applies all changes and the mark atomically and durably.

@@ -43,6 +43,7 @@ mod onode;
 mod overlay;
 mod owners;
 mod pack;
+mod prefetch;
 mod priority;
 mod raw;
 mod read;

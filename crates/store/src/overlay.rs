@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::alloc::{Phys, Run};
 use crate::key;
 use crate::key_filter::KeyFilter;
-use crate::kv::{KvBase, KvError, Table};
+use crate::kv::{KvBase, KvError, Table, Wait};
 use crate::row_map::{Row, RowMap};
 use crate::scanned::{KnownRange, Scanned};
 use crate::space::Space;
@@ -168,6 +168,10 @@ impl Layers {
     }
 
     pub fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+        self.look_up(table, key, Wait::Yes)
+    }
+
+    pub fn look_up(&self, table: Table, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError> {
         if self.is_absent(table, key) {
             return Ok(None);
         }
@@ -182,7 +186,7 @@ impl Layers {
         if self.is_new(table, key) {
             return Ok(None);
         }
-        self.base.get(table, key)
+        self.base.get(table, key, wait)
     }
 
     /// Calls `each` for all rows of a table until it returns an error.

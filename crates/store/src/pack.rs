@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::thread::Builder;
 
 use bytes::Bytes;
 use os::{Coll, Compression, OBJECT_SIZE_MAX, PoolCompression, Transaction, TxOp};
@@ -16,6 +18,9 @@ use crate::key;
 use crate::onode::{BLOCK, CHUNK_BLOCKS};
 use crate::state::Shared;
 
+/// A further thread pays off for this much data.
+const BYTES_PER_THREAD: usize = 256 << 10;
+
 /// Whose data is compressed, and how.
 #[derive(Debug, Default)]
 pub struct Packer {
@@ -23,7 +28,8 @@ pub struct Packer {
     /// The store's recorded format does not allow compressed data: programs that cannot read it would not refuse the
     /// store.
     forbidden: AtomicBool,
-    compressor: Mutex<Compressor>,
+    /// As many as were ever in use at once.
+    compressors: Mutex<Vec<Compressor>>,
 }
 
 /// What could be compressed of one write.
@@ -64,10 +70,36 @@ impl Packer {
         self.pools.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn pack(&self, how: &Compression, blob_size: u64, off: u64, data: &Bytes) -> Packed {
-        let mut compressor = self.compressor.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Compresses the pieces of a write, with up to `threads` threads. Their number does not change the result.
+    fn pack(&self, how: &Compression, pieces: &[Piece], data: &[u8], threads: usize) -> Packed {
+        let threads = threads.min(data.len() / BYTES_PER_THREAD).max(1);
+        let mut shares = pieces.chunks(pieces.len().div_ceil(threads).max(1));
+        let own = shares.next().unwrap_or_default();
+        std::thread::scope(|scope| {
+            let start = |share| {
+                let thread = Builder::new().name("store-compress".into());
+                (share, thread.spawn_scoped(scope, move || self.compress(how, share, data)))
+            };
+            let others: Vec<_> = shares.map(start).collect();
+            let (mut packed, mut extents) = self.compress(how, own, data);
+            for (share, thread) in others {
+                let (more, its) = match thread {
+                    Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                    Err(_) => self.compress(how, share, data),
+                };
+                extents.extend(its.into_iter().map(|extent| PackedExtent { at: packed.len() + extent.at, ..extent }));
+                packed.extend_from_slice(&more);
+            }
+            Packed { data: packed.into(), extents }
+        })
+    }
+
+    /// The parts of a [`Packed`] for some pieces.
+    fn compress(&self, how: &Compression, pieces: &[Piece], data: &[u8]) -> (Vec<u8>, Vec<PackedExtent>) {
+        let compressors = || self.compressors.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut compressor = compressors().pop().unwrap_or_default();
         let (mut packed, mut extents) = (Vec::new(), Vec::new());
-        for (first, blocks, part) in pieces(off, data.len(), blob_size) {
+        for (first, blocks, part) in pieces.iter().cloned() {
             let plain = &data[part];
             let Some(stored) = compressor.compress(how.algorithm, plain) else { continue };
             let (len, places) = (stored.len() as u32, (stored.len() as u64).div_ceil(BLOCK));
@@ -83,14 +115,17 @@ impl Packer {
             let extent = Extent { algorithm, blocks, plain_crc, len, crc, runs: Box::default() };
             extents.push(PackedExtent { first, at, extent });
         }
-        Packed { data: packed.into(), extents }
+        compressors().push(compressor);
+        (packed, extents)
     }
 }
 
-/// Splits a write into pieces of up to `size` bytes that can be compressed: the first block of the object, the number of
-/// blocks, and where their data is. They do not cross the borders of chunks, and never are single blocks. Only the last
-/// block of the write may be incomplete.
-fn pieces(off: u64, len: usize, size: u64) -> impl Iterator<Item = (u64, u64, Range<usize>)> {
+/// A part of a write: the first block of the object, the number of blocks, and where their data is.
+type Piece = (u64, u64, Range<usize>);
+
+/// Splits a write into pieces of up to `size` bytes that can be compressed. They do not cross the borders of chunks, and never
+/// are single blocks. Only the last block of the write may be incomplete.
+fn pieces(off: u64, len: usize, size: u64) -> impl Iterator<Item = Piece> {
     let size = (size / BLOCK).clamp(2, CHUNK_BLOCKS);
     let end = off + len as u64;
     let (mut next, last) = (off.div_ceil(BLOCK), end.div_ceil(BLOCK));
@@ -124,7 +159,8 @@ impl Shared {
                     let Some(how) = pools.get(&pg.pgid.pool) else { continue };
                     let hints = *hints.entry((*coll, oid)).or_insert_with(|| self.hints(*coll, oid));
                     let Some(size) = how.blob_size(hints) else { continue };
-                    let packed = self.packer.pack(how, size, *off, data);
+                    let pieces: Vec<Piece> = pieces(*off, data.len(), size).collect();
+                    let packed = self.packer.pack(how, &pieces, data, self.options.compression_threads);
                     if !packed.extents.is_empty() {
                         writes.insert(i, packed);
                     }
@@ -160,5 +196,21 @@ mod tests {
             of(0, 32_768, 1),
             [(0, 2, 0..8192), (2, 2, 8192..16_384), (4, 2, 16_384..24_576), (6, 2, 24_576..32_768)]
         );
+    }
+
+    #[test]
+    fn several_threads_give_the_same_result_as_one() {
+        let (mode, algorithm) = (os::CompressionMode::Force, os::Algorithm::Zstd);
+        let how = Compression { mode, algorithm, required_ratio: 0.875, min_blob_size: 0, max_blob_size: 0 };
+        // Every third piece is noise.
+        let byte = |i: u32| {
+            if (i >> 16).is_multiple_of(3) { crc32c(&(u64::from(i) * u64::from(i)).to_le_bytes()) } else { i / 999 }
+        };
+        let data: Vec<u8> = (0..1_500_000).map(|i| byte(i) as u8).collect();
+        let pieces: Vec<Piece> = pieces(0, data.len(), 64 << 10).collect();
+        let [one, four] = [1, 4].map(|threads| Packer::default().pack(&how, &pieces, &data, threads));
+        assert!((10..pieces.len()).contains(&one.extents.len()), "{}", one.extents.len());
+        assert!(one.data == four.data);
+        assert_eq!(format!("{:?}", one.extents), format!("{:?}", four.extents));
     }
 }

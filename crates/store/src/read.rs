@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use os::{Coll, ReadError};
+use os::{Coll, ObjectRange, ReadError};
 use types::GHObject;
 
 use crate::alloc::Phys;
@@ -283,6 +283,10 @@ impl Shared {
         len: u64,
         from: Source,
     ) -> Result<Option<Bytes>, ReadError> {
+        if self.is_cold() {
+            // Transactions would wait while the plan reads metadata.
+            self.prefetch(&ObjectRange { coll, oid: oid.clone(), off, len, is_written: false });
+        }
         let plan = || {
             let state = self.read_state();
             let Some(key) = state.key_in(coll, oid) else { return Ok(None) };
@@ -338,7 +342,7 @@ impl Shared {
     }
 
     /// As [`Self::read_extent`]; `None` if that would have to wait for the disk, or fails.
-    fn try_read_extent(&self, extent: &Extent) -> Option<Vec<u8>> {
+    pub fn try_read_extent(&self, extent: &Extent) -> Option<Vec<u8>> {
         let mut stored = Vec::with_capacity((extent.stored_blocks() * BLOCK) as usize);
         extent.runs.iter().try_for_each(|(first, n)| self.try_read_run(*first, *n as usize, &mut stored))?;
         Some(stored)
@@ -350,7 +354,7 @@ impl Shared {
     }
 
     /// As [`Self::read_run`]; `None` if that would have to wait for the disk, or fails.
-    fn try_read_run(&self, first: Phys, blocks: usize, out: &mut Vec<u8>) -> Option<()> {
+    pub fn try_read_run(&self, first: Phys, blocks: usize, out: &mut Vec<u8>) -> Option<()> {
         let (start, waiting) = (out.len(), pending_in(&self.lock_pending(), first, first + blocks as u64));
         if !append_if_covered(&waiting, first, blocks, out) {
             let read = self.devices.block.try_read_onto(first * BLOCK, blocks * BLOCK as usize, out);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::{Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Statfs};
+use os::{
+    Coll, FasterDevices, ObjectRange, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Residency, Statfs,
+};
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
@@ -36,6 +38,12 @@ impl Reader {
         self.shared.read_object(coll, oid, off, len, Source::Disk)
     }
 
+    /// Reads from the disk what the store would otherwise wait for to find or change this range. Transactions go on
+    /// meanwhile.
+    pub fn prefetch(&self, range: &ObjectRange) {
+        self.shared.prefetch(range);
+    }
+
     fn onode(&self, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
         self.onode_in(&self.shared.read_state(), coll, oid)
     }
@@ -44,6 +52,16 @@ impl Reader {
     pub(crate) fn onode_in(&self, state: &State, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
         let Some(key) = state.key_in(coll, oid) else { return Ok(None) };
         self.shared.onode(state, &key).map_err(|e| self.shared.io_error(coll, oid, 0, e))
+    }
+}
+
+impl Residency for Reader {
+    fn is_cold(&self) -> bool {
+        self.shared.is_cold()
+    }
+
+    fn would_wait(&self, range: &ObjectRange) -> bool {
+        self.shared.would_wait(range)
     }
 }
 

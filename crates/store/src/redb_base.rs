@@ -18,7 +18,7 @@ use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 
 use crate::crc::{crc32c, crc32c_of};
 use crate::device::BlockDevice;
-use crate::kv::{KvBase, KvError, Mark, Rows, Table};
+use crate::kv::{KvBase, KvError, Mark, Rows, Table, Wait};
 use crate::overlay::Overlay;
 use crate::scratch;
 
@@ -119,7 +119,7 @@ fn unseal(table: Table, key: &[u8], sealed: &[u8]) -> Result<Bytes, KvError> {
 }
 
 impl KvBase for RedbBase {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+    fn get(&self, table: Table, key: &[u8], _: Wait) -> Result<Option<Bytes>, KvError> {
         let view = self.view();
         let found = view[table as usize].get(key).map_err(db)?;
         found.map(|guard| unseal(table, key, guard.value())).transpose()
@@ -323,7 +323,9 @@ mod tests {
     fn finds_no_wrong_row(base: &RedbBase) -> bool {
         let get = |i| {
             let (key, value) = row(i);
-            base.get(Table::Omap, &key).inspect(|found| assert_eq!(found.as_ref(), Some(&value), "row {i}")).is_ok()
+            base.get(Table::Omap, &key, Wait::Yes)
+                .inspect(|found| assert_eq!(found.as_ref(), Some(&value), "row {i}"))
+                .is_ok()
         };
         (0..ROWS).filter(|i| !get(*i)).count() == 0
     }

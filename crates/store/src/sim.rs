@@ -122,6 +122,22 @@ struct Inner {
     reads_failing: u32,
     failed_reads: u64,
     bytes_written: u64,
+    /// The pages that were read or written since the page cache was emptied; `None` if it never was.
+    cached: Option<BTreeSet<u64>>,
+    waits: u64,
+}
+
+impl Inner {
+    /// Whether a range can be read without waiting. Usually every second page can, so that both ways to read are taken.
+    fn is_cached(&self, off: u64, len: usize) -> bool {
+        pieces(off, len).all(|(page, ..)| self.cached.as_ref().map_or(page % 2 == 0, |cached| cached.contains(&page)))
+    }
+
+    fn cache(&mut self, off: u64, len: usize) {
+        if let Some(cached) = &mut self.cached {
+            cached.extend(pieces(off, len).map(|(page, ..)| page));
+        }
+    }
 }
 
 /// A file system that the devices of a disk share with other users.
@@ -225,6 +241,17 @@ impl SimDevice {
         }
     }
 
+    /// From now on, only pages that are read or written are in memory.
+    pub fn empty_page_cache(&self) {
+        let mut inner = locked(&self.inner);
+        (inner.cached, inner.waits) = (Some(BTreeSet::new()), 0);
+    }
+
+    /// How many reads have waited for the disk since then.
+    pub fn waits(&self) -> u64 {
+        locked(&self.inner).waits
+    }
+
     /// How many bytes were ever written.
     pub fn bytes_written(&self) -> u64 {
         locked(&self.inner).bytes_written
@@ -306,6 +333,8 @@ impl BlockDevice for SimDevice {
             inner.failed_reads += 1;
             return Err(io::Error::other("simulated unreadable sector"));
         }
+        inner.waits += u64::from(!inner.is_cached(off, buf.len()));
+        inner.cache(off, buf.len());
         inner.now.read(off, buf)
     }
 
@@ -316,6 +345,7 @@ impl BlockDevice for SimDevice {
             faults.ops
         };
         let mut inner = locked(&self.inner);
+        inner.cache(off, data.len());
         let Inner { now, unsynced, unreadable, shared, .. } = &mut *inner;
         if let Some(space) = &self.space {
             let is_new = |page: &u64| !now.pages.contains_key(page) || shared.contains(page);
@@ -413,9 +443,8 @@ impl BlockDevice for SimDevice {
         Some(pages.chunk_by(|a, b| a + 1 == *b).map(bytes).collect())
     }
 
-    /// Every second page is in memory, so that both ways to read are taken.
     fn try_read_onto(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<bool> {
-        if pieces(off, n).any(|(page, ..)| page % 2 == 1) {
+        if !locked(&self.inner).is_cached(off, n) {
             return Ok(false);
         }
         self.read_onto(off, n, out).map(|()| true)

@@ -1,7 +1,7 @@
 //! The shared state of an open store.
 //!
 //! Lock order: `state`, then `pending` or one of the caches. Nobody waits for a disk while holding `state` for writing, except
-//! `submit` when it must read metadata or the rest of a block.
+//! `submit` when it must read metadata or the rest of a block that was not [prefetched](crate::prefetch).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -18,6 +18,7 @@ use crate::key;
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
 use crate::pack::Packer;
+use crate::prefetch::Coldness;
 use crate::raw::SharedAllocator;
 use crate::recent::{ChunkCache, OnodeCache};
 use crate::record::Piece;
@@ -45,6 +46,8 @@ pub struct Options {
     pub share: Share,
     /// Tell the device or the file system which space is free.
     pub discard: bool,
+    /// How many threads compress a large write, including the one that submits it.
+    pub compression_threads: usize,
 }
 
 impl Default for Options {
@@ -58,6 +61,7 @@ impl Default for Options {
             deferred_bytes: 1 << 20,
             share: Share::default(),
             discard: false,
+            compression_threads: 1,
         }
     }
 }
@@ -187,6 +191,7 @@ pub struct Shared {
     pub unpacked: Unpacked,
     pub failed: OnceLock<String>,
     pub cache_credit: CacheCredit,
+    pub coldness: Coldness,
     pub hole_puncher: HolePuncher,
     /// Bytes of free blocks that a snapshot or a copy shares; see [`crate::cow`].
     pub free_in_snapshots: AtomicU64,
@@ -212,6 +217,7 @@ impl Shared {
             pending: Mutex::default(),
             failed: OnceLock::new(),
             cache_credit: CacheCredit::default(),
+            coldness: Coldness::default(),
             hole_puncher: HolePuncher::default(),
             free_in_snapshots: AtomicU64::new(0),
             large_writes: AtomicU32::new(0),

@@ -6,6 +6,8 @@ use std::os::fd::OwnedFd;
 use std::task::{Context, Poll};
 
 use node::{Input, Node, Token};
+use os::ObjectRange;
+use shell::PrefetchId;
 use store::ReadRequest;
 use tokio::io::unix::AsyncFd;
 
@@ -56,6 +58,14 @@ impl<N: Node, D: Disk> Driver<N, D> {
             let ReadRequest { token, coll, oid, off, len } = request;
             let result = bulk.read(coll, &oid, off, len, fresh);
             let _ = events.send(Internal::ReadDone(Completion::ReadDone { token: Token(token), result }));
+        });
+    }
+
+    pub(super) fn prefetch(&self, id: PrefetchId, ranges: Vec<ObjectRange>) {
+        let (bulk, events) = (self.bulk.clone(), self.internal_tx.clone());
+        tokio::task::spawn_blocking(move || {
+            ranges.iter().for_each(|range| bulk.prefetch(range));
+            let _ = events.send(Internal::Prefetched(id));
         });
     }
 

@@ -7,6 +7,7 @@
 mod ceph;
 mod durable;
 mod logins;
+mod prefetch;
 mod scripted;
 mod sockets;
 mod workers;

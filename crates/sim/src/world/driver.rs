@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use msgr::{LinkError, ProtocolError, TxQueue};
 use node::{Input, Level, Token};
-use os::{Coll, Transaction};
-use shell::{Dropped, Effect, LinkId, Step};
+use os::{Coll, ObjectRange, Residency, Transaction};
+use shell::{Dropped, Effect, LinkId, PrefetchId, Step};
 use types::GHObject;
 
 use super::faults::Loss;
@@ -25,6 +25,19 @@ pub(crate) struct DiskRead {
     len: u64,
     /// The data at the time of the request, if the read returns that.
     early: Option<Input>,
+}
+
+/// Whether the next request finds its metadata on the disk only. That is chance, whatever the store has in memory.
+struct Cold(bool);
+
+impl Residency for Cold {
+    fn is_cold(&self) -> bool {
+        self.0
+    }
+
+    fn would_wait(&self, _: &ObjectRange) -> bool {
+        true
+    }
 }
 
 impl World {
@@ -61,9 +74,12 @@ impl World {
         loop {
             self.perform_all(host);
             let now = self.hosts[host].now(self.now).mono;
+            let cold = Cold(self.cold_percent > 0 && self.rng.percent(self.cold_percent));
             let Host { shell: Some(shell), workers, to_read, label, .. } = &mut self.hosts[host] else { return };
-            if let Some(input) = shell.next_input(now) {
+            if let Some(input) = shell.next_input(now, &cold) {
                 self.handle(host, input);
+            } else if let Some(effect) = shell.poll_effect() {
+                self.perform(host, effect);
             } else if let Some(link) = to_read.front().copied() {
                 match self.hosts[host].server(link).map_or(Step::Gone, |server| server.advance(now, link)) {
                     Step::Progress => {}
@@ -180,6 +196,10 @@ impl World {
             // Simulated stores keep their tiny caches, so that rows are read again.
             Effect::CacheBytes(_) => {}
             Effect::Read { token, coll, oid, off, len, .. } => self.read(host, token, coll, oid, off, len),
+            Effect::Prefetch { id, .. } => {
+                let (delay, incarnation) = (self.between_us(self.fault_rates.disk_us), self.hosts[host].incarnation);
+                self.schedule(delay, Event::Prefetched { host, incarnation, id });
+            }
             Effect::Dial { link, addr } => self.dial(host, link, addr),
             Effect::Hangup { link, mut unsent } => self.hang_up(host, link, &mut unsent),
             Effect::Lend { link, worker, lent } => {
@@ -274,6 +294,15 @@ impl World {
     fn read_now(&self, host: HostId, read: &DiskRead) -> Input {
         let result = self.hosts[host].disk.reader().read(read.coll, &read.oid, read.off, read.len);
         Input::ReadDone { token: read.token, result }
+    }
+
+    pub(super) fn prefetched(&mut self, host: HostId, incarnation: u32, id: PrefetchId) {
+        if self.is_running(host, incarnation)
+            && let Some(shell) = &mut self.hosts[host].shell
+        {
+            shell.prefetched(id);
+            self.settle(host);
+        }
     }
 
     pub(super) fn read_done(&mut self, host: HostId, incarnation: u32, mut read: DiskRead) {

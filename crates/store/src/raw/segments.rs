@@ -36,13 +36,19 @@ struct Map {
     changed: bool,
     /// From here on, what is beyond the end is zeros. Before it may be what was there before the end moved.
     clean_from: u64,
+    /// How many blocks of `kv` are on the main device. Each write asks, and there can be thousands of pieces.
+    on_main: u64,
 }
 
 impl Map {
     fn new(kv: KvSpace, changed: bool) -> Self {
         let clean_from = kv.len.next_multiple_of(kv.segment * BLOCK);
-        Self { kv, dropped: Vec::new(), changed, clean_from }
+        Self { on_main: blocks_on_main(&kv.pieces), kv, dropped: Vec::new(), changed, clean_from }
     }
+}
+
+fn blocks_on_main(pieces: &[Piece]) -> u64 {
+    pieces.iter().filter(|piece| piece.on == Role::Block).map(|piece| piece.blocks).sum()
 }
 
 /// See the module documentation.
@@ -177,8 +183,8 @@ impl Segments {
     /// How many blocks [`Self::reserved`] has.
     pub fn reserved_blocks(&self) -> u64 {
         let map = self.read_map();
-        let pieces = map.kv.pieces.iter().chain(&map.dropped).filter(|piece| piece.on == Role::Block);
-        self.fixed.iter().map(|blocks| blocks.end - blocks.start).sum::<u64>() + pieces.map(|p| p.blocks).sum::<u64>()
+        let fixed: u64 = self.fixed.iter().map(|blocks| blocks.end - blocks.start).sum();
+        fixed + map.on_main + blocks_on_main(&map.dropped)
     }
 
     /// The space on the device for metadata, if there is one.
@@ -255,6 +261,7 @@ impl Segments {
                 fill_with_zeros(self.device(piece.on), piece.first * BLOCK, piece.blocks * BLOCK)?;
             }
             let mut map = self.write_map();
+            map.on_main += blocks_on_main(&pieces);
             map.kv.pieces.extend(pieces);
             map.kv.pieces.sort_unstable_by_key(|piece| piece.at);
             join(&mut map.kv.pieces);
@@ -397,6 +404,18 @@ impl BlockDevice for Segments {
         })
     }
 
+    fn try_read_onto(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<bool> {
+        let (start, mut is_read) = (out.len(), off + n as u64 <= self.len());
+        let read = self.parts(off, n, |place, part| {
+            is_read = is_read && place.map_or(Ok(false), |(device, at)| device.try_read_onto(at, part.len(), out))?;
+            Ok(())
+        });
+        if read.is_err() || !is_read {
+            out.truncate(start);
+        }
+        read.map(|()| is_read)
+    }
+
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         let end = off + data.len() as u64;
         self.provide(off / BLOCK..end.div_ceil(BLOCK))?;
@@ -450,8 +469,7 @@ impl BlockDevice for Segments {
 
     /// The space that it takes on the main device.
     fn allocated(&self) -> u64 {
-        let map = self.read_map();
-        map.kv.pieces.iter().filter(|piece| piece.on == Role::Block).map(|piece| piece.blocks * BLOCK).sum()
+        self.read_map().on_main * BLOCK
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -474,6 +492,7 @@ impl BlockDevice for Segments {
                 map.dropped.push(Piece { at: at + keep, on, first: first + keep, blocks: blocks - keep });
             }
         }
+        map.on_main = blocks_on_main(&kept);
         (map.kv.len, map.kv.pieces, map.changed) = (len, kept, true);
         Ok(())
     }

@@ -220,6 +220,10 @@ impl Stage<'_> {
         }
         self.shared.cache_credit.note_read(BLOCK);
         let mut data = Vec::with_capacity(BLOCK as usize);
+        if self.shared.try_read_run(phys, 1, &mut data).is_some() && crc32c(&data) == crc {
+            return OldBlock { data, unreadable: false };
+        }
+        self.shared.coldness.note_wait();
         // An unreadable block stays so for good, so transient errors get another chance.
         let unreadable = (0..READ_TRIES).all(|_| {
             data.clear();

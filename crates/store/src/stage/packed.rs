@@ -102,6 +102,10 @@ impl Stage<'_> {
 
     fn stored(&mut self, extent: &Extent) -> std::result::Result<Vec<u8>, String> {
         if self.own_piece(extent.place()).is_none() {
+            if let Some(stored) = self.shared.try_read_extent(extent) {
+                return Ok(stored);
+            }
+            self.shared.coldness.note_wait();
             return self.shared.read_extent(extent, Source::Anywhere);
         }
         let mut stored = vec![0; (extent.stored_blocks() * BLOCK) as usize];

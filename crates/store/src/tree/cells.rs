@@ -36,6 +36,13 @@ impl Blob {
         Ok(out)
     }
 
+    /// A part that has this checksum, if the page cache has it.
+    pub fn read_from_memory(self, device: &dyn BlockDevice, part: Range<u64>, crc: u32) -> Option<Vec<u8>> {
+        let (mut out, at) = (Vec::new(), u64::from(self.cell) * CELL + part.start);
+        let is_read = device.try_read_onto(at, (part.end - part.start) as usize, &mut out).ok()?;
+        (is_read && crc32c(&out) == crc).then_some(out)
+    }
+
     /// Reads a part that has this checksum, or says why that is impossible.
     pub fn read_verified(self, device: &dyn BlockDevice, part: Range<u64>, crc: u32) -> Result<Vec<u8>, String> {
         let mut why = String::new();

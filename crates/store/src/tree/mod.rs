@@ -51,7 +51,7 @@ use self::version::{Older, Phase, Run, Slice, Version, View};
 use crate::bitmap::Bitmap;
 use crate::crc::crc32c;
 use crate::device::BlockDevice;
-use crate::kv::{KvBase, KvError, Mark, Row, Rows, Table};
+use crate::kv::{KvBase, KvError, Mark, Row, Rows, Table, Wait};
 use crate::overlay::Overlay;
 use crate::space::Space;
 
@@ -271,9 +271,13 @@ impl TreeBase {
 }
 
 impl KvBase for TreeBase {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
-        let found = self.visible().get(&self.storage, &self.cache, &tree_key(table, key));
+    fn get(&self, table: Table, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError> {
+        let found = self.visible().get(&self.storage, &self.cache, &tree_key(table, key), wait);
         found.inspect_err(|e| self.note_damage(e))
+    }
+
+    fn take_waited(&self) -> bool {
+        self.storage.take_waited()
     }
 
     fn range(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Rows<'_>, KvError> {

@@ -22,7 +22,7 @@ use super::filter::{Filter, hash};
 use super::index::{Index, StoredBlock};
 use super::storage::Storage;
 use crate::crc::crc32c;
-use crate::kv::{KvError, Table};
+use crate::kv::{KvError, Table, Wait};
 
 /// A segment ends with the first row that reaches this.
 pub const SEGMENT_BYTES: usize = if cfg!(test) { 6 << 10 } else { 2 << 20 };
@@ -221,18 +221,29 @@ impl Segment {
         Self { blob, described, index: RwLock::default(), is_index_used: false.into() }
     }
 
-    fn read(&self, storage: &Storage, part: Range<u32>, crc: u32) -> Result<Vec<u8>, KvError> {
-        let found = self.blob.read_verified(storage.device(), part.start.into()..part.end.into(), crc);
+    fn read(&self, storage: &Storage, part: Range<u32>, crc: u32, wait: Wait) -> Result<Vec<u8>, KvError> {
+        let part = part.start.into()..part.end.into();
+        match self.blob.read_from_memory(storage.device(), part.clone(), crc) {
+            Some(found) => return Ok(found),
+            None if wait == Wait::No => return Err(KvError::NotInMemory),
+            None => storage.note_wait(),
+        }
+        let found = self.blob.read_verified(storage.device(), part, crc);
         found.map_err(|why| KvError::Damaged(format!(" (a part of the segment at cell {} {why})", self.blob.cell)))
     }
 
-    fn with_index<T>(self: &Arc<Self>, storage: &Storage, ask: impl FnOnce(&Index) -> T) -> Result<T, KvError> {
+    fn with_index<T>(
+        self: &Arc<Self>,
+        storage: &Storage,
+        wait: Wait,
+        ask: impl FnOnce(&Index) -> T,
+    ) -> Result<T, KvError> {
         if let Some(index) = &*self.index.read().unwrap_or_else(|p| p.into_inner()) {
             self.is_index_used.store(true, Ordering::Relaxed);
             return Ok(ask(index));
         }
         let Description { bytes, tail_crc, .. } = self.described;
-        let tail = self.read(storage, bytes..self.blob.len as u32, tail_crc)?;
+        let tail = self.read(storage, bytes..self.blob.len as u32, tail_crc, wait)?;
         let index = Index::decode(tail, bytes).map_err(|_| damaged("the index", self.blob))?;
         let (answer, bytes) = (ask(&index), index.mem_bytes());
         // Another thread may have been faster.
@@ -257,7 +268,7 @@ impl Segment {
 
     /// Whether it may have the key, or rows of the object or omap number, with this hash.
     pub fn may_contain(self: &Arc<Self>, storage: &Storage, hash: u64) -> Result<bool, KvError> {
-        self.with_index(storage, |index| index.filter.may_contain(hash))
+        self.with_index(storage, Wait::Yes, |index| index.filter.may_contain(hash))
     }
 
     /// As [`Self::may_contain`] for several segments, so that the cache misses in their filters overlap. The answer is
@@ -282,10 +293,11 @@ impl Segment {
         cache: &BlockCache,
         key: &[u8],
         hash: u64,
+        wait: Wait,
     ) -> Result<Option<Option<Bytes>>, KvError> {
         let find = |index: &Index| index.block(index.filter.may_contain(hash).then(|| index.block_with(key))??);
-        let Some(block) = self.with_index(storage, find)? else { return Ok(None) };
-        let mut rows = BlockRows::new(self.block(storage, cache, &block)?);
+        let Some(block) = self.with_index(storage, wait, find)? else { return Ok(None) };
+        let mut rows = BlockRows::new(self.block(storage, cache, &block, wait)?);
         while rows.next().ok_or_else(|| damaged("a row", self.blob))? {
             match rows.key.as_slice().cmp(key) {
                 std::cmp::Ordering::Less => {}
@@ -296,12 +308,12 @@ impl Segment {
         Ok(None)
     }
 
-    fn block(&self, storage: &Storage, cache: &BlockCache, block: &StoredBlock) -> Result<Bytes, KvError> {
+    fn block(&self, storage: &Storage, cache: &BlockCache, block: &StoredBlock, wait: Wait) -> Result<Bytes, KvError> {
         let place = (self.blob.cell, block.place.start);
         if let Some(found) = cache.get(place) {
             return Ok(found);
         }
-        let rows = self.plain(block, self.read(storage, block.place.clone(), block.crc)?.into())?;
+        let rows = self.plain(block, self.read(storage, block.place.clone(), block.crc, wait)?.into())?;
         cache.insert(place, rows.clone());
         Ok(rows)
     }
@@ -325,7 +337,7 @@ impl Segment {
         }
         match ahead.get(start..end).filter(|stored| crc32c(stored) == block.crc) {
             Some(stored) => self.plain(block, stored),
-            None => self.plain(block, self.read(storage, start..end, block.crc)?.into()),
+            None => self.plain(block, self.read(storage, start..end, block.crc, Wait::Yes)?.into()),
         }
     }
 }
@@ -414,7 +426,7 @@ pub struct Cursor {
 impl Cursor {
     /// Starts before the first row with at least this key. [`Self::next`] goes to it.
     pub fn new(segment: Arc<Segment>, storage: &Storage, from: &[u8]) -> Result<Self, KvError> {
-        let block = segment.with_index(storage, |index| index.block_with(from))?.unwrap_or(0);
+        let block = segment.with_index(storage, Wait::Yes, |index| index.block_with(from))?.unwrap_or(0);
         Ok(Self { segment, ahead: Ahead::default(), block, rows: BlockRows::default() })
     }
 
@@ -429,11 +441,11 @@ impl Cursor {
     /// `false` at the end.
     pub fn next(&mut self, storage: &Storage, reading: Reading) -> Result<bool, KvError> {
         while !self.rows.next().ok_or_else(|| damaged("a row", self.segment.blob))? {
-            let Some(block) = self.segment.with_index(storage, |index| index.block(self.block))? else {
+            let Some(block) = self.segment.with_index(storage, Wait::Yes, |index| index.block(self.block))? else {
                 return Ok(false);
             };
             self.rows.restart(match reading {
-                Reading::Blocks(cache) => self.segment.block(storage, cache, &block)?,
+                Reading::Blocks(cache) => self.segment.block(storage, cache, &block, Wait::Yes)?,
                 Reading::Segments => self.segment.next_block(storage, &mut self.ahead, &block)?,
             });
             self.block += 1;

@@ -4,6 +4,7 @@
 //! were looked at (the "clock" algorithm).
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use super::segment::Segment;
@@ -13,6 +14,7 @@ use crate::device::BlockDevice;
 pub struct Storage {
     device: Arc<dyn BlockDevice>,
     indexes: Mutex<Indexes>,
+    has_waited: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -25,7 +27,18 @@ struct Indexes {
 
 impl Storage {
     pub fn new(device: Arc<dyn BlockDevice>, index_bytes_max: usize) -> Self {
-        Self { device, indexes: Mutex::new(Indexes { loaded: VecDeque::new(), bytes: 0, bytes_max: index_bytes_max }) }
+        let indexes = Mutex::new(Indexes { loaded: VecDeque::new(), bytes: 0, bytes_max: index_bytes_max });
+        Self { device, indexes, has_waited: false.into() }
+    }
+
+    /// A reader has to wait for the disk.
+    pub fn note_wait(&self) {
+        self.has_waited.store(true, Relaxed);
+    }
+
+    /// Whether one has since the last call.
+    pub fn take_waited(&self) -> bool {
+        self.has_waited.load(Relaxed) && self.has_waited.swap(false, Relaxed)
     }
 
     pub fn device(&self) -> &dyn BlockDevice {

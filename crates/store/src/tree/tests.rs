@@ -76,8 +76,8 @@ fn agrees(base: &TreeBase, model: &Model, rng: &mut Rng) {
         let Some(((table, key), value)) = model.iter().nth(rng.below(model.len() as u64 + 1) as usize) else {
             continue;
         };
-        assert_eq!(base.get(*table, key).unwrap().as_ref(), Some(value));
-        assert_eq!(base.get(*table, &key[..key.len() - 1]).unwrap(), None);
+        assert_eq!(base.get(*table, key, Wait::Yes).unwrap().as_ref(), Some(value));
+        assert_eq!(base.get(*table, &key[..key.len() - 1], Wait::Yes).unwrap(), None);
         let end = (u64::from_be_bytes(*key.first_chunk().unwrap()) + 1).to_be_bytes();
         let found = base.range(*table, key, &end).unwrap().map(|row| row.unwrap().0);
         let expected = model.range((*table, key.clone())..(*table, end.to_vec())).map(|((_, key), _)| key.clone());
@@ -157,7 +157,7 @@ fn a_flipped_bit_is_an_error_and_never_a_wrong_row() {
             continue;
         };
         for ((table, key), value) in &model {
-            match base.get(*table, key) {
+            match base.get(*table, key, Wait::Yes) {
                 Ok(found) => assert_eq!(found.as_ref(), Some(value)),
                 Err(_) => noticed += 1,
             }
@@ -182,14 +182,14 @@ fn damage_ends_the_store_at_the_next_commit_and_is_looked_for_when_it_opens_agai
     disk.kv.read_at(0, &mut all).unwrap();
     let at = all.windows(7).position(|w| w == b"a value").unwrap() as u64;
     disk.kv.flip_bits(at, 1);
-    assert!(base.get(Table::Coll, &[1]).is_err() && base.apply(&change(2), Mark::first()).is_err());
+    assert!(base.get(Table::Coll, &[1], Wait::Yes).is_err() && base.apply(&change(2), Mark::first()).is_err());
     drop(base);
     let refused = TreeBase::open(disk.kv.clone(), 0).map(drop).unwrap_err().to_string();
     assert!(refused.contains("does not match its checksum"), "{refused}");
     disk.kv.flip_bits(at, 1);
     for _ in 0..2 {
         let base = TreeBase::open(disk.kv.clone(), 0).unwrap();
-        assert!(base.get(Table::Coll, &[1]).unwrap().is_some());
+        assert!(base.get(Table::Coll, &[1], Wait::Yes).unwrap().is_some());
     }
 }
 
@@ -205,7 +205,7 @@ fn the_newest_row_is_found_among_many_runs_whose_keys_begin_alike() {
         base.refresh().unwrap();
         for i in 0..610_u16 {
             let newest = (1..=step).rfind(|n| i < 600 && i.is_multiple_of(*n));
-            assert_eq!(base.get(Table::Object, &key(i)).unwrap().map(|value| u16::from(value[0])), newest);
+            assert_eq!(base.get(Table::Object, &key(i), Wait::Yes).unwrap().map(|value| u16::from(value[0])), newest);
         }
     }
 }
@@ -224,9 +224,9 @@ fn a_removal_is_stored_only_while_there_is_something_to_remove() {
     };
     assert_eq!(change(None), 0);
     assert_eq!(change(Some(Bytes::from_static(b"value"))), 1);
-    assert!(base.get(Table::Omap, &key(3)).unwrap().is_some());
+    assert!(base.get(Table::Omap, &key(3), Wait::Yes).unwrap().is_some());
     change(None);
-    assert_eq!(base.get(Table::Omap, &key(3)).unwrap(), None);
+    assert_eq!(base.get(Table::Omap, &key(3), Wait::Yes).unwrap(), None);
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn space_at_the_end_goes_back_to_the_file_system() {
         base.apply(&overlay, Mark::first()).unwrap();
     }
     assert!(disk.kv.len() < 20 << 20, "{}", disk.kv.len());
-    assert_eq!(base.get(Table::Omap, &key(3)).unwrap(), None);
+    assert_eq!(base.get(Table::Omap, &key(3), Wait::Yes).unwrap(), None);
 }
 
 #[test]
@@ -387,7 +387,7 @@ fn indexes_stay_within_their_limit() {
     base.apply(&overlay, Mark::first()).unwrap();
     base.refresh().unwrap();
     for i in (0..5000_u32).map(|i| i * 7919 % 5000) {
-        assert_eq!(base.get(Table::Object, &i.to_be_bytes()).unwrap().unwrap()[0], i as u8);
+        assert_eq!(base.get(Table::Object, &i.to_be_bytes(), Wait::Yes).unwrap().unwrap()[0], i as u8);
     }
     let segments = base.visible().version.runs[0].slices.len();
     let bytes = base.storage.limit_indexes(usize::MAX);

@@ -21,7 +21,7 @@ use super::segment::{Counts, Description, Segment};
 use super::storage::Storage;
 use super::usage::Usage;
 use crate::key::parse_numbered;
-use crate::kv::{KvError, Mark, Table};
+use crate::kv::{KvError, Mark, Table, Wait};
 
 /// At least this many runs are merged at once. With more, each row is written fewer times, but look-ups visit more runs.
 const MERGED_MIN: usize = 4;
@@ -225,14 +225,14 @@ impl View {
         Self { lasts: version.runs.iter().map(lasts).collect(), version }
     }
 
-    pub fn get(&self, storage: &Storage, cache: &BlockCache, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+    pub fn get(&self, storage: &Storage, cache: &BlockCache, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError> {
         let (hash, start) = (hash(key), start_of(key));
         for first in (0..self.lasts.len()).step_by(PROBED_TOGETHER) {
             let segments: [_; PROBED_TOGETHER] = std::array::from_fn(|i| self.segment_for(first + i, key, start));
             for (segment, may_contain) in segments.into_iter().zip(Segment::may_contain_each(segments, hash)) {
                 if may_contain
                     && let Some(segment) = segment
-                    && let Some(found) = segment.get(storage, cache, key, hash)?
+                    && let Some(found) = segment.get(storage, cache, key, hash, wait)?
                 {
                     return Ok(found);
                 }

@@ -71,8 +71,12 @@ pub fn options() -> Options {
 }
 
 pub fn open(disk: &SimDisk) -> Result<Store, store::OpenError> {
+    open_with(disk, options())
+}
+
+pub fn open_with(disk: &SimDisk, options: Options) -> Result<Store, store::OpenError> {
     let (devices, superblock) = parts(disk)?;
-    Store::open_devices(devices, options(), "sim", &superblock)
+    Store::open_devices(devices, options, "sim", &superblock)
 }
 
 fn parts(disk: &SimDisk) -> Result<(store::Devices, Superblock), store::OpenError> {

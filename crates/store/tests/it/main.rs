@@ -13,5 +13,6 @@ mod holes;
 mod mixed_files;
 mod model;
 mod old_format;
+mod prefetch;
 mod raw;
 mod sharing;

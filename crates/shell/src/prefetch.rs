@@ -1,0 +1,342 @@
+//! Holds messages back while other threads read from the disk what the node will need for them.
+//!
+//! A node's look-ups in the store block its thread. If metadata is not in memory, the disk would get one request at a time,
+//! and every client and heartbeat would wait for it.
+//!
+//! Invariants:
+//! - The messages of a connection stay in order, and come before its end. To the node, a prefetch is like a slow network.
+//! - Of a client, only requests are held, and they count against the node's room.
+//! - After [`HELD_MAX`], the node gets a message in any case, and waits for the disk itself. Otherwise an OSD whose disk hangs
+//!   would look healthy.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use messages::{Body, MOSDOp, MOSDRepOp, Message};
+use node::{ConnId, Endpoint, Input};
+use os::{Coll, ObjectRange, Residency, Transaction, TxOp};
+use types::osd_op::{OpArgs, op};
+use types::{GHObject, OsdOp};
+
+const HELD_MAX: Duration = Duration::from_secs(3);
+/// With this many requests held, no more are read from clients. More would not keep the disk busier.
+const REQUESTS_MAX: usize = 256;
+/// Only so many parts of a message are looked at.
+const RANGES_MAX: usize = 16;
+
+/// Identifies a prefetch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PrefetchId {
+    conn: ConnId,
+    number: u64,
+}
+
+#[derive(Debug)]
+struct Held {
+    number: u64,
+    via: Endpoint,
+    msg: Message,
+    since: Duration,
+    /// What it takes of the room for clients' requests, if it is one.
+    cost: Option<u64>,
+    is_ready: bool,
+}
+
+/// See the file's documentation.
+#[derive(Debug, Default)]
+pub(crate) struct Prefetching {
+    /// No queue is empty, and the first message in each is not ready.
+    held: BTreeMap<ConnId, VecDeque<Held>>,
+    next_number: u64,
+    /// Inputs that the node gets before any others.
+    released: VecDeque<Input>,
+    started: VecDeque<(PrefetchId, Vec<ObjectRange>)>,
+    /// The number and the size of clients' requests that are held.
+    requests: usize,
+    bytes: u64,
+    /// The sessions with other OSDs. What they send is limited by what their clients may.
+    osds: BTreeSet<ConnId>,
+}
+
+impl Prefetching {
+    /// Returns the input if the node can have it now. Otherwise [`Self::next_released`] will. There must be none released.
+    pub fn admit(&mut self, now: Duration, store: &dyn Residency, input: Input) -> Option<Input> {
+        match &input {
+            Input::Connected { conn, via: Endpoint::Cluster, peer, .. } if peer.name.is_osd() => {
+                _ = self.osds.insert(*conn)
+            }
+            Input::Reset { conn } => _ = self.osds.remove(conn),
+            _ => {}
+        }
+        match input {
+            Input::Message { conn, via, ref msg } if self.may_hold(conn, via, msg) => {
+                let missing = missing_for(msg, store);
+                if missing.is_empty() && !self.held.contains_key(&conn) {
+                    return Some(input);
+                }
+                let Input::Message { msg, .. } = input else { unreachable!("it was matched as one") };
+                self.hold(now, conn, via, msg, missing);
+                return None;
+            }
+            _ if self.held.is_empty() => return Some(input),
+            // A new session between OSDs may replace any other.
+            Input::Connected { via: Endpoint::Cluster, .. } => self.release_all(),
+            Input::Message { conn, .. }
+            | Input::Connected { conn, .. }
+            | Input::Reset { conn }
+            | Input::RemoteReset { conn } => {
+                self.release_while(conn, |_| true);
+            }
+            _ => return Some(input),
+        }
+        self.released.push_back(input);
+        None
+    }
+
+    fn may_hold(&self, conn: ConnId, via: Endpoint, msg: &Message) -> bool {
+        match via {
+            Endpoint::Public => matches!(msg.body, Body::MOSDOp(_)),
+            _ => self.osds.contains(&conn),
+        }
+    }
+
+    fn hold(&mut self, now: Duration, conn: ConnId, via: Endpoint, msg: Message, missing: Vec<ObjectRange>) {
+        let cost = match &msg.body {
+            Body::MOSDOp(m) if via == Endpoint::Public => Some(cost_of(m)),
+            _ => None,
+        };
+        self.next_number += 1;
+        let held = Held { number: self.next_number, via, msg, since: now, cost, is_ready: missing.is_empty() };
+        if !held.is_ready {
+            self.started.push_back((PrefetchId { conn, number: held.number }, missing));
+        }
+        if let Some(cost) = held.cost {
+            (self.requests, self.bytes) = (self.requests + 1, self.bytes + cost);
+        }
+        self.held.entry(conn).or_default().push_back(held);
+    }
+
+    /// The next prefetch for the driver to start.
+    pub fn next_started(&mut self) -> Option<(PrefetchId, Vec<ObjectRange>)> {
+        self.started.pop_front()
+    }
+
+    pub fn next_released(&mut self) -> Option<Input> {
+        self.released.pop_front()
+    }
+
+    /// A prefetch has ended. Its message may be gone.
+    pub fn done(&mut self, id: PrefetchId) {
+        let Some(queue) = self.held.get_mut(&id.conn) else { return };
+        if let Ok(at) = queue.binary_search_by_key(&id.number, |held| held.number) {
+            queue[at].is_ready = true;
+            self.release_while(id.conn, |held| held.is_ready);
+        }
+    }
+
+    /// The node has closed a connection, and expects nothing more from it.
+    pub fn drop_conn(&mut self, conn: ConnId) {
+        self.release_while(conn, |_| true);
+        self.osds.remove(&conn);
+        self.released.retain(|input| !matches!(input, Input::Message { conn: of, .. } | Input::Connected { conn: of, .. } if *of == conn));
+    }
+
+    fn release_while(&mut self, conn: ConnId, may_go: impl Fn(&Held) -> bool) {
+        let Some(queue) = self.held.get_mut(&conn) else { return };
+        while let Some(held) = queue.pop_front_if(|held| may_go(held)) {
+            if let Some(cost) = held.cost {
+                (self.requests, self.bytes) = (self.requests - 1, self.bytes - cost);
+            }
+            self.released.push_back(Input::Message { conn, via: held.via, msg: held.msg });
+        }
+        if queue.is_empty() {
+            self.held.remove(&conn);
+        }
+    }
+
+    fn release_all(&mut self) {
+        while let Some((&conn, _)) = self.held.first_key_value() {
+            self.release_while(conn, |_| true);
+        }
+    }
+
+    /// What is left of the node's room for clients' requests.
+    pub fn room(&self, of_node: u64) -> u64 {
+        if self.requests < REQUESTS_MAX { of_node.saturating_sub(self.bytes) } else { 0 }
+    }
+
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.held.values().filter_map(VecDeque::front).map(|held| held.since + HELD_MAX).min()
+    }
+
+    pub fn wake(&mut self, now: Duration) {
+        for conn in self.held.keys().copied().collect::<Vec<_>>() {
+            self.release_while(conn, |held| held.is_ready || held.since + HELD_MAX <= now);
+        }
+    }
+}
+
+/// Includes the parts of a request whose size the node has not checked yet.
+fn cost_of(m: &MOSDOp) -> u64 {
+    let names = m.hobj.oid.len() + m.hobj.key.len() + m.hobj.nspace.len();
+    m.memory_needed() + (names + size_of_val(&m.snaps[..]) + size_of_val(&m.ops[..])) as u64
+}
+
+/// The parts of objects that a message is about, and for which the store would wait.
+fn missing_for(msg: &Message, store: &dyn Residency) -> Vec<ObjectRange> {
+    let mut ranges = match &msg.body {
+        Body::MOSDOp(m) if store.is_cold() => ranges_of_request(m),
+        Body::MOSDRepOp(m) if store.is_cold() => ranges_of_write(m),
+        _ => return Vec::new(),
+    };
+    // One miss is enough to know: the prefetch looks at the rest.
+    let at_hand = ranges.iter().take_while(|range| !store.would_wait(range)).count();
+    ranges.split_off(at_hand)
+}
+
+/// The head stands for a snapshot, too: which clone has that is not known yet.
+fn ranges_of_request(m: &MOSDOp) -> Vec<ObjectRange> {
+    let part = |o: &OsdOp| {
+        let (off, len) = match o.args {
+            OpArgs::Extent { offset, length, .. } => (offset, length),
+            _ => (0, 0),
+        };
+        match o.op {
+            op::READ | op::SPARSE_READ => Some((off, if len == 0 { u64::MAX } else { len }, false)),
+            op::WRITE | op::ZERO => Some((off, len, true)),
+            op::TRUNCATE => Some((off, u64::MAX, true)),
+            op::WRITEFULL | op::DELETE => Some((0, u64::MAX, true)),
+            _ => None,
+        }
+    };
+    let (coll, oid) = (Coll::Pg(m.pgid), GHObject::from(m.hobj.head()));
+    let range = |(off, len, is_written)| ObjectRange { coll, oid: oid.clone(), off, len, is_written };
+    m.ops.iter().filter_map(part).chain([(0, 0, false)]).take(RANGES_MAX).map(range).collect()
+}
+
+fn ranges_of_write(m: &MOSDRepOp) -> Vec<ObjectRange> {
+    // The PG reports one that does not decode.
+    let txn: Transaction = denc::from_bytes(m.data.clone()).unwrap_or_default();
+    let range = |op: TxOp| {
+        let (coll, oid, off, len) = match op {
+            TxOp::Write { coll, oid, off, data, .. } => (coll, oid, off, data.len() as u64),
+            TxOp::Zero { coll, oid, off, len } => (coll, oid, off, len),
+            TxOp::Truncate { coll, oid, size } => (coll, oid, size, u64::MAX),
+            TxOp::Remove { coll, oid } => (coll, oid, 0, u64::MAX),
+            TxOp::SetAttrs { coll, oid, .. } => (coll, oid, 0, 0),
+            _ => return None,
+        };
+        Some(ObjectRange { coll, oid, off, len, is_written: len > 0 })
+    };
+    txn.ops.into_iter().filter_map(range).take(RANGES_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{EntityName, HObject, features};
+
+    use super::*;
+
+    const NOW: Duration = Duration::from_secs(1);
+
+    /// Lacks the objects whose names begin with `cold`.
+    struct Store;
+
+    impl Residency for Store {
+        fn is_cold(&self) -> bool {
+            true
+        }
+
+        fn would_wait(&self, range: &ObjectRange) -> bool {
+            range.oid.hobj.oid.as_bytes().starts_with(b"cold")
+        }
+    }
+
+    fn object(name: &str) -> HObject {
+        HObject { oid: name.into(), ..HObject::default() }
+    }
+
+    /// Sends a write of 100 bytes; returns whether the node gets it at once.
+    fn write(p: &mut Prefetching, conn: u64, name: &str) -> bool {
+        let ops = vec![OsdOp::extent(op::WRITE, 0, 100, vec![1u8; 100])];
+        let msg = Message::new(MOSDOp { hobj: object(name), ops, ..MOSDOp::default() });
+        p.admit(NOW, &Store, Input::Message { conn: ConnId(conn), via: Endpoint::Public, msg }).is_some()
+    }
+
+    fn released(p: &mut Prefetching) -> Vec<String> {
+        let name = |input| match input {
+            Input::Message { msg: Message { body: Body::MOSDOp(m), .. }, .. } => m.hobj.oid.to_string(),
+            other => format!("{other:?}"),
+        };
+        std::iter::from_fn(|| p.next_released()).map(name).collect()
+    }
+
+    #[test]
+    fn a_connection_keeps_its_order_and_holds_up_no_other() {
+        let mut p = Prefetching::default();
+        let at_once =
+            [(1, "a"), (1, "cold1"), (1, "b"), (1, "cold2"), (2, "c")].map(|(conn, o)| write(&mut p, conn, o));
+        assert_eq!(at_once, [true, false, false, false, true]);
+        let [first, second] = [(); 2].map(|()| p.next_started().unwrap().0);
+        p.done(second);
+        assert!(released(&mut p).is_empty() && p.room(1000) < 700);
+        p.done(first);
+        assert_eq!(released(&mut p), ["cold1", "b", "cold2"]);
+        assert_eq!((p.room(1000), p.next_deadline(), write(&mut p, 1, "d")), (1000, None, true));
+    }
+
+    #[test]
+    fn messages_come_before_the_end_of_their_connection_unless_the_node_has_closed_it() {
+        let mut p = Prefetching::default();
+        assert!(!write(&mut p, 1, "cold1") && !write(&mut p, 2, "cold2"));
+        assert!(p.admit(NOW, &Store, Input::Reset { conn: ConnId(1) }).is_none());
+        p.drop_conn(ConnId(2));
+        while let Some((id, _)) = p.next_started() {
+            p.done(id);
+        }
+        assert_eq!(released(&mut p), ["cold1", "Reset { conn: conn#1 }"]);
+        assert_eq!(p.room(1000), 1000);
+    }
+
+    #[test]
+    fn clients_wait_while_many_requests_are_held_but_not_for_a_disk_that_hangs() {
+        let mut p = Prefetching::default();
+        (0..REQUESTS_MAX).for_each(|_| _ = write(&mut p, 1, "cold"));
+        assert_eq!(p.room(u64::MAX), 0);
+        assert!(!write(&mut p, 2, "cold"));
+        let (other, _) = std::iter::from_fn(|| p.next_started()).last().unwrap();
+        p.done(other);
+        p.wake(NOW + HELD_MAX / 2);
+        assert_eq!((released(&mut p).len(), p.next_deadline()), (1, Some(NOW + HELD_MAX)));
+        p.wake(NOW + HELD_MAX);
+        assert_eq!((released(&mut p).len(), p.room(1000)), (REQUESTS_MAX, 1000));
+    }
+
+    #[test]
+    fn what_does_not_count_against_the_room_is_held_only_for_osds() {
+        let mut p = Prefetching::default();
+        let ops = vec![TxOp::Remove { coll: Coll::Meta, oid: object("cold").into() }];
+        let data = denc::to_bytes(&Transaction { ops }, features::ALL);
+        let send = |p: &mut Prefetching, conn, via| {
+            let msg = MOSDRepOp { data: data.clone(), ..MOSDRepOp::default() }.into();
+            p.admit(NOW, &Store, Input::Message { conn: ConnId(conn), via, msg }).is_some()
+        };
+        assert!(!write(&mut p, 1, "cold") && !send(&mut p, 1, Endpoint::Public));
+        assert_eq!((released(&mut p).len(), p.next_deadline()), (2, None));
+        for (conn, name) in [(2, EntityName::client(7)), (3, EntityName::osd(1))] {
+            let (addrs, entity, caps) = Default::default();
+            let peer = node::Peer { name, addrs, features: 0, global_id: 0, entity, caps };
+            p.admit(NOW, &Store, Input::Connected { conn: ConnId(conn), via: Endpoint::Cluster, peer, incoming: true });
+            assert_eq!(send(&mut p, conn, Endpoint::Cluster), name.is_client());
+        }
+    }
+
+    #[test]
+    fn a_replica_prefetches_what_the_transaction_changes() {
+        let (coll, oid) = (Coll::Meta, GHObject::from(object("cold")));
+        let ops = vec![TxOp::Write { coll, oid: oid.clone(), off: 512, data: vec![1; 512].into(), fadvise: 0 }];
+        let data = denc::to_bytes(&Transaction { ops }, features::ALL);
+        let missing = missing_for(&MOSDRepOp { data, ..MOSDRepOp::default() }.into(), &Store);
+        assert_eq!(missing, [ObjectRange { coll, oid, off: 512, len: 512, is_written: true }]);
+    }
+}
