@@ -202,6 +202,12 @@ impl Parser<'_> {
     }
 }
 
+/// How many bytes two keys have in common at their beginning.
+pub fn common_len(a: &[u8], b: &[u8]) -> usize {
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0).take_while(|(a, b)| a == b).count();
+    8 * words + a[8 * words..].iter().zip(&b[8 * words..]).take_while(|(a, b)| a == b).count()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -246,6 +252,16 @@ mod tests {
                 let key = object(coll, &oid);
                 assert_eq!(coll.holds(bits, &oid), first <= key && key < end, "{coll} {bits} {oid}");
             }
+        }
+    }
+
+    #[test]
+    fn keys_are_common_up_to_the_first_difference_or_the_end_of_one() {
+        let key = [7; 20];
+        for at in 0..key.len() {
+            let mut other = key;
+            other[at] = 8;
+            assert_eq!([common_len(&key, &other), common_len(&key, &key[..at]), common_len(&key[..at], &key)], [at; 3]);
         }
     }
 }

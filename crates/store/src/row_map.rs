@@ -11,6 +11,8 @@ use std::sync::{Arc, Mutex};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
+use crate::key::common_len;
+
 /// Blocks grow from the first size to the second; only a row that is larger gets a larger one.
 const BLOCK_MIN: usize = if cfg!(test) { 64 } else { 2 << 10 };
 const BLOCK_MAX: usize = if cfg!(test) { 1 << 10 } else { 256 << 10 };
@@ -84,7 +86,7 @@ fn head(bytes: &[u8]) -> u64 {
 }
 
 fn common_prefix<'a>(a: &'a [u8], b: &[u8]) -> &'a [u8] {
-    if b.starts_with(a) { a } else { &a[..a.iter().zip(b).take_while(|(x, y)| x == y).count()] }
+    if b.starts_with(a) { a } else { &a[..common_len(a, b)] }
 }
 
 impl RowMap {

@@ -11,22 +11,48 @@ use bytes::Bytes;
 use denc::{DecodeError, Decoder, Encoder};
 
 use super::filter::Filter;
+use crate::key::common_len;
 
+/// Collects the index of a new segment.
 #[derive(Debug, Default)]
-pub struct Index {
-    pub filter: Filter,
-    /// The keys of all blocks, one after the other.
-    keys: Vec<u8>,
-    entries: Vec<Entry>,
+pub struct IndexBuilder(Vec<(Bytes, BlockEnd)>);
+
+impl IndexBuilder {
+    /// Adds a block that begins where the last one ends.
+    pub fn push(&mut self, key: &[u8], end: u32, crc: u32, plain_len: u32) {
+        self.0.push((Bytes::copy_from_slice(key), BlockEnd { end, crc, plain_len }));
+    }
+
+    pub fn encode(self, filter: &Filter) -> Bytes {
+        let mut e = Encoder::new(0);
+        e.blob(&filter.to_bytes());
+        e.u32(self.0.len() as u32);
+        for (key, BlockEnd { end, crc, plain_len }) in self.0 {
+            e.blob(&key);
+            [end, crc, plain_len].into_iter().for_each(|n| e.u32(n));
+        }
+        e.finish()
+    }
 }
 
-#[derive(Debug)]
-struct Entry {
-    /// Where its key is in [`Index::keys`].
-    key: Range<u32>,
+#[derive(Debug, Clone, Copy)]
+struct BlockEnd {
     end: u32,
     crc: u32,
     plain_len: u32,
+}
+
+/// An index as it is kept in memory. Most of a key is the same in a whole segment, and is kept once.
+#[derive(Debug)]
+pub struct Index {
+    pub filter: Filter,
+    /// How the keys of all blocks but the first begin. The first block needs no key.
+    prefix: Box<[u8]>,
+    /// The rest of each of these keys, one after the other, …
+    rests: Box<[u8]>,
+    /// … and where each begins, followed by the end of the last one.
+    rest_starts: Box<[u32]>,
+    blocks: Box<[BlockEnd]>,
 }
 
 /// A block as it is stored.
@@ -40,41 +66,40 @@ pub struct StoredBlock {
 }
 
 impl Index {
-    /// Adds a block that begins where the last one ends.
-    pub fn push(&mut self, key: &[u8], end: u32, crc: u32, plain_len: u32) {
-        let start = self.keys.len() as u32;
-        self.keys.extend_from_slice(key);
-        self.entries.push(Entry { key: start..self.keys.len() as u32, end, crc, plain_len });
-    }
-
-    fn key(&self, entry: &Entry) -> &[u8] {
-        &self.keys[entry.key.start as usize..entry.key.end as usize]
+    fn new(filter: Filter, entries: &[(Bytes, BlockEnd)]) -> Self {
+        let keys = || entries.iter().skip(1).map(|(key, _)| &key[..]);
+        let prefix = keys().reduce(|prefix, key| &prefix[..common_len(prefix, key)]).unwrap_or_default();
+        let (mut rests, mut rest_starts) = (Vec::new(), vec![0]);
+        for key in keys() {
+            rests.extend_from_slice(&key[prefix.len()..]);
+            rest_starts.push(rests.len() as u32);
+        }
+        let blocks = entries.iter().map(|(_, block)| *block).collect();
+        Self { filter, prefix: prefix.into(), rests: rests.into(), rest_starts: rest_starts.into(), blocks }
     }
 
     /// The number of the only block that can have the key.
-    pub fn block_with(&self, key: &[u8]) -> Option<usize> {
-        self.entries.partition_point(|entry| self.key(entry) <= key).checked_sub(1)
+    pub fn block_with(&self, key: &[u8]) -> usize {
+        let (mut first, mut last) = (0, self.blocks.len().saturating_sub(1));
+        let Some(rest) = key.strip_prefix(&*self.prefix) else { return if *key < *self.prefix { first } else { last } };
+        while first < last {
+            let middle = first.midpoint(last);
+            // The key of the block after that one.
+            let next = &self.rests[self.rest_starts[middle] as usize..self.rest_starts[middle + 1] as usize];
+            (first, last) = if next <= rest { (middle + 1, last) } else { (first, middle) };
+        }
+        first
     }
 
     pub fn block(&self, n: usize) -> Option<StoredBlock> {
-        let Entry { end, crc, plain_len, .. } = *self.entries.get(n)?;
-        let start = n.checked_sub(1).map_or(0, |before| self.entries[before].end);
+        let BlockEnd { end, crc, plain_len } = *self.blocks.get(n)?;
+        let start = n.checked_sub(1).map_or(0, |before| self.blocks[before].end);
         Some(StoredBlock { place: start..end, crc, plain_len })
     }
 
     pub fn mem_bytes(&self) -> usize {
-        self.filter.as_bytes().len() + self.keys.capacity() + self.entries.capacity() * size_of::<Entry>()
-    }
-
-    pub fn encode(&self) -> Bytes {
-        let mut e = Encoder::with_capacity(0, self.mem_bytes());
-        e.blob(self.filter.as_bytes());
-        e.u32(self.entries.len() as u32);
-        for entry in &self.entries {
-            e.blob(self.key(entry));
-            [entry.end, entry.crc, entry.plain_len].into_iter().for_each(|n| e.u32(n));
-        }
-        e.finish()
+        let keys = self.prefix.len() + self.rests.len() + size_of_val(&*self.rest_starts);
+        self.filter.mem_bytes() + keys + size_of_val(&*self.blocks)
     }
 
     /// That of a segment with this many bytes of blocks.
@@ -83,22 +108,52 @@ impl Index {
         let filter = Filter::from_bytes(&d.blob()?).ok_or(DecodeError::Invalid { what: "filter", value: 0 })?;
         // The first stores of format 4 compress no metadata, and do not have `plain_len`.
         let early = d.clone();
-        let index = decode_entries(d, bytes, true).or_else(|e| decode_entries(early, bytes, false).map_err(|_| e))?;
-        Ok(Self { filter, ..index })
+        let entries = decode_entries(d, bytes, true).or_else(|e| decode_entries(early, bytes, false).map_err(|_| e))?;
+        Ok(Self::new(filter, &entries))
     }
 }
 
-fn decode_entries(mut d: Decoder, bytes: u32, has_plain_len: bool) -> Result<Index, DecodeError> {
-    let numbers = if has_plain_len { 16 } else { 12 };
-    let n = d.count(numbers)?;
-    let (keys, entries) = (Vec::with_capacity(d.remaining() - n * numbers), Vec::with_capacity(n));
-    let mut index = Index { filter: Filter::default(), keys, entries };
+fn decode_entries(mut d: Decoder, bytes: u32, has_plain_len: bool) -> Result<Vec<(Bytes, BlockEnd)>, DecodeError> {
+    let n = d.count(if has_plain_len { 16 } else { 12 })?;
+    let mut entries = Vec::with_capacity(n);
     for _ in 0..n {
-        index.push(&d.blob()?, d.u32()?, d.u32()?, if has_plain_len { d.u32()? } else { 0 });
+        let (key, end, crc) = (d.blob()?, d.u32()?, d.u32()?);
+        entries.push((key, BlockEnd { end, crc, plain_len: if has_plain_len { d.u32()? } else { 0 } }));
     }
     d.expect_end()?;
-    match index.entries.last().map_or(0, |last| last.end) {
-        end if end == bytes && index.entries.is_sorted_by_key(|entry| entry.end) => Ok(index),
+    match entries.last().map_or(0, |(_, last)| last.end) {
+        end if end == bytes && entries.is_sorted_by_key(|(_, block)| block.end) => Ok(entries),
         end => Err(DecodeError::Invalid { what: "end of a segment's blocks", value: end.into() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn index(keys: &[&str]) -> Index {
+        let mut builder = IndexBuilder::default();
+        keys.iter().zip(1..).for_each(|(key, end)| builder.push(key.as_bytes(), end, 0, 0));
+        Index::decode(builder.encode(&Filter::new(&[])).to_vec(), keys.len() as u32).unwrap()
+    }
+
+    #[test]
+    fn a_key_is_in_the_last_block_whose_key_is_not_larger() {
+        let all = ["", "a", "b", "ba", "bb", "bba", "bbb", "bbba", "bbc", "bc", "c"];
+        for chosen in 1..1_u32 << all.len() {
+            let keys: Vec<_> = (0..all.len()).filter(|i| chosen >> i & 1 == 1).map(|i| all[i]).collect();
+            let index = index(&keys);
+            for key in all {
+                let wanted = keys.iter().rposition(|first| *first <= key).unwrap_or(0);
+                assert_eq!(index.block_with(key.as_bytes()), wanted, "{key} in {keys:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_keys_have_in_common_takes_memory_once() {
+        let keys: Vec<_> = (0..100).map(|n| format!("{n:0100}")).collect();
+        let keys: Vec<_> = ["0"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+        assert!(index(&keys).mem_bytes() < 100 * 20);
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::filter::hash;
+use super::filter::Probe;
 use super::segment::{Cursor, Reading, numbered_part};
 use super::storage::Storage;
 use super::version::Version;
@@ -47,7 +47,7 @@ impl Source<'_> {
         let Some(slice) = self.version.runs[cursor.run].slices.get(cursor.slice) else { return Ok(false) };
         match numbered_part(from) {
             Some(part) if is_within(part, to) && *slice.segment.described.last >= *to => {
-                slice.segment.may_contain(self.storage, hash(part))
+                slice.segment.may_contain(self.storage, &Probe::of(part))
             }
             _ => Ok(true),
         }
@@ -79,10 +79,11 @@ impl Source<'_> {
 #[derive(Debug)]
 pub struct Merge<'a> {
     source: Source<'a>,
-    /// Newest run first. Each is at a row.
     cursors: Vec<RunCursor>,
-    /// Which of them has the present row.
-    present: Option<usize>,
+    /// Those that are at a row, sorted by its key; of equal keys, that of the newest run comes first.
+    order: Vec<usize>,
+    /// Whether the first of them has the present row.
+    has_begun: bool,
     /// The keys and values that it has left behind, those of older rows included.
     pub passed: usize,
 }
@@ -116,43 +117,48 @@ impl<'a> Merge<'a> {
     }
 
     fn empty(storage: &'a Storage, reading: Reading<'a>, version: Arc<Version>) -> Self {
-        Self { source: Source { storage, reading, version }, cursors: Vec::new(), present: None, passed: 0 }
+        let source = Source { storage, reading, version };
+        Self { source, cursors: Vec::new(), order: Vec::new(), has_begun: false, passed: 0 }
     }
 
-    fn add(&mut self, mut cursor: RunCursor, from: &[u8]) -> Result<(), KvError> {
-        if self.source.advance(&mut cursor, from)? {
-            self.cursors.push(cursor);
+    /// Newer runs must be added first.
+    fn add(&mut self, cursor: RunCursor, from: &[u8]) -> Result<(), KvError> {
+        self.cursors.push(cursor);
+        self.advance(self.cursors.len() - 1, from)
+    }
+
+    /// Moves a cursor that is not in `order` to its next row, and sorts it in unless it has ended.
+    fn advance(&mut self, moved: usize, from: &[u8]) -> Result<(), KvError> {
+        if self.source.advance(&mut self.cursors[moved], from)? {
+            let row = (self.cursors[moved].key(), moved);
+            let place = self.order.partition_point(|other| (self.cursors[*other].key(), *other) < row);
+            self.order.insert(place, moved);
         }
         Ok(())
     }
 
     /// Goes to the next row; `false` at the end.
     pub fn next(&mut self) -> Result<bool, KvError> {
-        if let Some(present) = self.present.take() {
-            // Rows of older runs with the same key do not count. The present one moves last, so that they can be compared.
-            for i in (present..self.cursors.len()).rev() {
-                if i != present && self.cursors[i].key() != self.cursors[present].key() {
-                    continue;
-                }
-                self.passed += self.cursors[i].bytes();
-                if !self.source.advance(&mut self.cursors[i], &[])? {
-                    self.cursors.remove(i);
-                }
+        if std::mem::replace(&mut self.has_begun, true) && !self.order.is_empty() {
+            // Rows of older runs with the same key do not count.
+            let older = self.order[1..].iter().take_while(|i| self.cursors[**i].key() == self.key()).count();
+            for _ in 0..=older {
+                let passed = self.order.remove(0);
+                self.passed += self.cursors[passed].bytes();
+                self.advance(passed, &[])?;
             }
         }
-        // The first of equal keys, which is the newest.
-        self.present = (0..self.cursors.len()).min_by_key(|i| self.cursors[*i].key());
-        Ok(self.present.is_some())
+        Ok(!self.order.is_empty())
     }
 
     /// The key of the present row.
     pub fn key(&self) -> &[u8] {
-        self.present.map_or(&[], |i| self.cursors[i].key())
+        self.order.first().map_or(&[], |i| self.cursors[*i].key())
     }
 
     /// Its value; `None` if it was removed.
     pub fn value(&self) -> Option<&[u8]> {
-        self.present.and_then(|i| self.cursors[i].cursor.as_ref()?.value())
+        self.cursors[*self.order.first()?].cursor.as_ref()?.value()
     }
 }
 

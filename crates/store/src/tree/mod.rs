@@ -575,6 +575,7 @@ impl Writer {
         let manifest = denc::to_bytes(&version, 0);
         let blob = self.write(&manifest)?;
         self.storage.device().sync().map_err(unwritable)?;
+        self.unsynced = 0;
         self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
         self.durable = Arc::new(version);
         self.write_header()

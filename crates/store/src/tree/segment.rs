@@ -18,10 +18,11 @@ use lz4_flex::block::{CompressTable, compress_into_with_table, get_maximum_outpu
 
 use super::cache::BlockCache;
 use super::cells::Blob;
-use super::filter::{Filter, hash};
-use super::index::{Index, StoredBlock};
+use super::filter::{Filter, KeyHash, Probe};
+use super::index::{Index, IndexBuilder, StoredBlock};
 use super::storage::Storage;
 use crate::crc::crc32c;
+use crate::key::common_len;
 use crate::kv::{KvError, Table, Wait};
 
 /// A segment ends with the first row that reaches this.
@@ -66,21 +67,17 @@ fn take_number(from: &[u8], at: &mut usize) -> Option<usize> {
     None
 }
 
-fn common(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
-}
-
 /// Collects the rows of one new segment after the other.
 #[derive(Default)]
 pub struct Builder {
     out: Vec<u8>,
     last: Vec<u8>,
-    hashes: Vec<u64>,
+    hashes: Vec<KeyHash>,
     counts: Counts,
     block_start: usize,
     /// What the index will have as the key of the present block.
     block_key: Vec<u8>,
-    index: Index,
+    index: IndexBuilder,
     /// Blocks are compressed if that saves an eighth.
     packer: Option<Packer>,
     /// How many bytes were pushed.
@@ -119,10 +116,10 @@ impl Builder {
     /// Keys must be pushed in ascending order. A row without a value was removed.
     pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
         if self.out.capacity() == 0 {
-            // Growing step by step would copy all of it several times.
-            self.out.reserve(SEGMENT_BYTES + BLOCK_BYTES);
+            // Growing step by step would copy all of it several times. The eighth is for filter and index.
+            self.out.reserve(SEGMENT_BYTES + SEGMENT_BYTES / 8);
         }
-        let mut shared = common(&self.last, key);
+        let mut shared = common_len(&self.last, key);
         let new_object = shared < NUMBERED;
         if self.out.len() == self.block_start {
             // The shortest key that is larger than all before.
@@ -137,9 +134,9 @@ impl Builder {
         self.out.extend_from_slice(value.unwrap_or_default());
         self.counts.rows += 1;
         self.counts.removed += u32::from(value.is_none());
-        self.hashes.push(hash(key));
+        self.hashes.push(KeyHash::of(key));
         if let Some(part) = numbered_part(key).filter(|_| new_object) {
-            self.hashes.push(hash(part));
+            self.hashes.push(KeyHash::of(part));
         }
         self.last.clear();
         self.last.extend_from_slice(key);
@@ -172,8 +169,7 @@ impl Builder {
         if self.out.len() > self.block_start {
             self.end_block();
         }
-        self.index.filter = Filter::new(&self.hashes);
-        let tail = std::mem::take(&mut self.index).encode();
+        let tail = std::mem::take(&mut self.index).encode(&Filter::new(&self.hashes));
         let (bytes, counts) = (self.out.len() as u32, self.counts);
         let described = Description { bytes, counts, tail_crc: crc32c(&tail), last: self.last.as_slice().into() };
         self.out.extend_from_slice(&tail);
@@ -239,7 +235,7 @@ impl Segment {
         ask: impl FnOnce(&Index) -> T,
     ) -> Result<T, KvError> {
         if let Some(index) = &*self.index.read().unwrap_or_else(|p| p.into_inner()) {
-            self.is_index_used.store(true, Ordering::Relaxed);
+            self.mark_index_used();
             return Ok(ask(index));
         }
         let Description { bytes, tail_crc, .. } = self.described;
@@ -257,6 +253,12 @@ impl Segment {
         std::mem::replace(&mut self.index.write().unwrap_or_else(|p| p.into_inner()), index)
     }
 
+    fn mark_index_used(&self) {
+        if !self.is_index_used.load(Ordering::Relaxed) {
+            self.is_index_used.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Whether the index was used since the last call.
     pub fn take_index_used(&self) -> bool {
         self.is_index_used.swap(false, Ordering::Relaxed)
@@ -266,36 +268,34 @@ impl Segment {
         self.replace_index(None);
     }
 
-    /// Whether it may have the key, or rows of the object or omap number, with this hash.
-    pub fn may_contain(self: &Arc<Self>, storage: &Storage, hash: u64) -> Result<bool, KvError> {
-        self.with_index(storage, Wait::Yes, |index| index.filter.may_contain(hash))
+    /// Whether it may have the key, or rows of the object or omap number.
+    pub fn may_contain(self: &Arc<Self>, storage: &Storage, probe: &Probe) -> Result<bool, KvError> {
+        self.with_index(storage, Wait::Yes, |index| index.filter.may_contain(probe))
     }
 
-    /// As [`Self::may_contain`] for several segments, so that the cache misses in their filters overlap. The answer is
-    /// `true` where no filter is at hand.
-    pub fn may_contain_each<const N: usize>(segments: [Option<&Arc<Self>>; N], hash: u64) -> [bool; N] {
-        // All locks come first, because taking one waits for the loads before it. Not blocking rules out a deadlock.
-        let indexes = segments.map(|segment| {
-            let segment = segment?;
-            segment.is_index_used.store(true, Ordering::Relaxed);
-            segment.index.try_read().ok()
-        });
+    /// As [`Self::may_contain`] for several segments, so that their cache misses overlap. The answer is `true` where no
+    /// filter is at hand.
+    pub fn may_contain_each<const N: usize>(segments: [Option<&Arc<Self>>; N], probe: &Probe) -> [bool; N] {
+        // Taking a lock waits for all loads and stores before it. So the segments are loaded first, and their filters last.
+        segments.iter().flatten().for_each(|segment| segment.mark_index_used());
+        // Not blocking rules out a deadlock.
+        let indexes = segments.map(|segment| segment?.index.try_read().ok());
         std::array::from_fn(|i| match indexes[i].as_deref() {
-            Some(Some(index)) => index.filter.may_contain(hash),
+            Some(Some(index)) => index.filter.may_contain(probe),
             _ => true,
         })
     }
 
-    /// The value of the row with this key and hash: `Some(None)` if it was removed here.
+    /// The value of the row with this key: `Some(None)` if it was removed here.
     pub fn get(
         self: &Arc<Self>,
         storage: &Storage,
         cache: &BlockCache,
         key: &[u8],
-        hash: u64,
+        probe: &Probe,
         wait: Wait,
     ) -> Result<Option<Option<Bytes>>, KvError> {
-        let find = |index: &Index| index.block(index.filter.may_contain(hash).then(|| index.block_with(key))??);
+        let find = |index: &Index| index.block(index.filter.may_contain(probe).then(|| index.block_with(key))?);
         let Some(block) = self.with_index(storage, wait, find)? else { return Ok(None) };
         let mut rows = BlockRows::new(self.block(storage, cache, &block, wait)?);
         while rows.next().ok_or_else(|| damaged("a row", self.blob))? {
@@ -343,7 +343,7 @@ impl Segment {
 }
 
 /// How much is read at once for a merge. It stops in the middle of segments, so that more would often be read in vain.
-const READ_AHEAD: u32 = 512 << 10;
+const READ_AHEAD: u32 = 256 << 10;
 
 /// Successive blocks as they are stored, from this place in the segment on.
 #[derive(Debug, Default)]
@@ -426,7 +426,7 @@ pub struct Cursor {
 impl Cursor {
     /// Starts before the first row with at least this key. [`Self::next`] goes to it.
     pub fn new(segment: Arc<Segment>, storage: &Storage, from: &[u8]) -> Result<Self, KvError> {
-        let block = segment.with_index(storage, Wait::Yes, |index| index.block_with(from))?.unwrap_or(0);
+        let block = segment.with_index(storage, Wait::Yes, |index| index.block_with(from))?;
         Ok(Self { segment, ahead: Ahead::default(), block, rows: BlockRows::default() })
     }
 

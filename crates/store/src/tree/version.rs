@@ -16,7 +16,7 @@ use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 
 use super::cache::BlockCache;
 use super::cells::Blob;
-use super::filter::hash;
+use super::filter::Probe;
 use super::segment::{Counts, Description, Segment};
 use super::storage::Storage;
 use super::usage::Usage;
@@ -31,7 +31,7 @@ const SMALL: u64 = if cfg!(test) { 100_000 } else { 64 << 20 };
 /// To merge a row takes as long as to copy this many bytes.
 const ROW_COST: u64 = 512;
 /// A look-up probes the filters of this many runs at once.
-const PROBED_TOGETHER: usize = if cfg!(test) { 3 } else { 8 };
+const PROBED_TOGETHER: usize = if cfg!(test) { 3 } else { 10 };
 
 /// The part of a segment that still counts.
 #[derive(Debug, Clone)]
@@ -226,13 +226,13 @@ impl View {
     }
 
     pub fn get(&self, storage: &Storage, cache: &BlockCache, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError> {
-        let (hash, start) = (hash(key), start_of(key));
+        let (probe, start) = (Probe::of(key), start_of(key));
         for first in (0..self.lasts.len()).step_by(PROBED_TOGETHER) {
             let segments: [_; PROBED_TOGETHER] = std::array::from_fn(|i| self.segment_for(first + i, key, start));
-            for (segment, may_contain) in segments.into_iter().zip(Segment::may_contain_each(segments, hash)) {
+            for (segment, may_contain) in segments.into_iter().zip(Segment::may_contain_each(segments, &probe)) {
                 if may_contain
                     && let Some(segment) = segment
-                    && let Some(found) = segment.get(storage, cache, key, hash, wait)?
+                    && let Some(found) = segment.get(storage, cache, key, &probe, wait)?
                 {
                     return Ok(found);
                 }
@@ -273,14 +273,14 @@ impl<'a> Older<'a> {
     }
 
     pub fn may_have(&mut self, key: &[u8]) -> Result<bool, KvError> {
-        let hash = hash(key);
+        let probe = Probe::of(key);
         for (run, at) in self.version.runs[self.first.min(self.version.runs.len())..].iter().zip(&mut self.at) {
             let is_before = |slice: &Slice| *slice.segment.described.last < *key;
             if run.slices.get(*at).is_some_and(is_before) {
                 *at += run.slices[*at..].partition_point(is_before);
             }
             if let Some(slice) = run.slices.get(*at).filter(|slice| slice.has(key))
-                && slice.segment.may_contain(self.storage, hash)?
+                && slice.segment.may_contain(self.storage, &probe)?
             {
                 return Ok(true);
             }
