@@ -1,10 +1,11 @@
 //! Caches of decoded rows.
 
 use std::borrow::Borrow;
+use std::collections::hash_map::IntoIter;
 use std::hash::Hash;
 use std::sync::Arc;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashMapExt as _};
 
 use crate::onode::{Chunk, Onode};
 
@@ -20,6 +21,8 @@ pub struct Recent<K, V> {
     /// With the size of each entry, which takes several cache misses to compute.
     young: HashMap<K, (V, usize)>,
     old: HashMap<K, (V, usize)>,
+    /// The generation before that. Freeing all of it at once would hold up every read and write.
+    expired: IntoIter<K, (V, usize)>,
     young_bytes: usize,
     max_bytes: usize,
 }
@@ -58,7 +61,7 @@ impl MemBytes for Arc<Chunk> {
 
 impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
     pub fn new(max_bytes: usize) -> Self {
-        Self { young: HashMap::default(), old: HashMap::default(), young_bytes: 0, max_bytes }
+        Self { young: HashMap::new(), old: HashMap::new(), expired: IntoIter::default(), young_bytes: 0, max_bytes }
     }
 
     /// A cache that has too much shrinks as it is used.
@@ -95,9 +98,22 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
         if let Some((_, before)) = self.young.insert(key, (value, bytes)) {
             self.young_bytes -= before;
         }
+        self.free_expired(2 * bytes);
         if self.young_bytes > self.max_bytes / 2 {
-            self.old = std::mem::take(&mut self.young);
+            let empty = HashMap::with_capacity(self.young.len());
+            self.expired = std::mem::replace(&mut self.old, std::mem::replace(&mut self.young, empty)).into_iter();
             self.young_bytes = 0;
+        }
+    }
+
+    fn free_expired(&mut self, mut bytes: usize) {
+        while bytes > 0 {
+            let Some((_, (_, freed))) = self.expired.next() else {
+                // Frees the table itself.
+                self.expired = IntoIter::default();
+                return;
+            };
+            bytes = bytes.saturating_sub(freed);
         }
     }
 }
@@ -111,5 +127,16 @@ mod tests {
         let mut cache = OnodeCache::new(1 << 20);
         (0..20_000).for_each(|n| cache.insert(format!("{n:02000}").into_bytes(), None));
         assert!(cache.young.keys().chain(cache.old.keys()).map(Vec::len).sum::<usize>() <= 1 << 20);
+    }
+
+    #[test]
+    fn an_insertion_frees_only_a_few_entries_and_the_limit_holds() {
+        let chunk = Arc::new(Chunk::default());
+        let mut cache = ChunkCache::new(1000 * ((0, 0).mem_bytes() + MemBytes::mem_bytes(&chunk)));
+        for n in 0..5000 {
+            let before = Arc::strong_count(&chunk);
+            cache.insert((n, 0), chunk.clone());
+            assert!((before - 1..=1005).contains(&Arc::strong_count(&chunk)), "{n}");
+        }
     }
 }
