@@ -17,6 +17,7 @@ use node::{Input, Node, Now};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
 use store::ReadRequest;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use types::{UTime, error_chain};
@@ -64,6 +65,7 @@ pub(crate) struct Driver<N, D> {
     shell: Shell<N>,
     disk: D,
     bulk: Arc<dyn BulkRead>,
+    prefetch_threads: Handle,
     reads_event: ReadsEvent,
     /// One for each address, if the node listens there.
     acceptors: Vec<Option<Acceptor>>,
@@ -105,6 +107,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         endpoints: Endpoints,
         disk: D,
         completions: CompletionQueue,
+        prefetch_threads: Handle,
         mut config: RuntimeConfig,
     ) -> anyhow::Result<Self> {
         let ready = Arc::new(Ready::default());
@@ -133,6 +136,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         Ok(Self {
             shell,
             bulk,
+            prefetch_threads,
             reads_event: ReadsEvent::of(&disk),
             disk,
             acceptors,

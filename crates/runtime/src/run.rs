@@ -27,7 +27,7 @@ pub struct RuntimeConfig {
     pub admin_socket: Option<PathBuf>,
     /// Receives commands from within the process.
     pub admin: Option<AdminQueue>,
-    /// The maximum number of concurrent disk reads.
+    /// The maximum number of concurrent reads of data, and that of prefetches.
     pub read_threads: usize,
     /// How many threads serve the sockets of clients beside the node's own. With 0, that does it all.
     pub workers: usize,
@@ -75,19 +75,24 @@ pub fn run_node<N: Node + Send + 'static, D: Disk + Send + 'static>(
     completions: CompletionQueue,
     config: RuntimeConfig,
 ) -> anyhow::Result<i32> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .max_blocking_threads(config.read_threads.max(1))
-        .thread_name("disk-read")
-        .build()
-        .context("cannot make the event loop")?;
+    let with_threads = |name: &str| {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.max_blocking_threads(config.read_threads.max(1)).thread_name(name);
+        builder
+    };
+    let runtime = with_threads("disk-read").enable_all().build().context("cannot make the event loop")?;
+    // Only its threads are used. A prefetch holds up a whole connection, so it must not queue behind reads of data, which may
+    // be on a much slower disk.
+    let prefetch = with_threads("prefetch").build().context("cannot make the threads for prefetching")?;
+    let prefetch_threads = prefetch.handle().clone();
     // Waking a spawned task needs no system call, unlike the task given to `block_on`. It is unconstrained because it
     // polls many sockets, and tokio's budget per task would cut turns short.
     let task = runtime.spawn(tokio::task::unconstrained(async move {
-        Driver::new(node, endpoints, disk, completions, config)?.run().await
+        Driver::new(node, endpoints, disk, completions, prefetch_threads, config)?.run().await
     }));
     let code = runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
     // Do not wait for reads that hang in a failing disk.
     runtime.shutdown_background();
+    prefetch.shutdown_background();
     code
 }

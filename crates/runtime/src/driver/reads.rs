@@ -63,7 +63,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     pub(super) fn prefetch(&self, id: PrefetchId, ranges: Vec<ObjectRange>) {
         let (bulk, events) = (self.bulk.clone(), self.internal_tx.clone());
-        tokio::task::spawn_blocking(move || {
+        self.prefetch_threads.spawn_blocking(move || {
             ranges.iter().for_each(|range| bulk.prefetch(range));
             let _ = events.send(Internal::Prefetched(id));
         });

@@ -1,6 +1,7 @@
 //! Requests whose metadata has to come from the disk.
 
-use std::sync::{Arc, Barrier};
+use std::sync::{Arc, Barrier, Mutex};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use messages::{MOSDOp, Message};
@@ -11,9 +12,9 @@ use types::{EntityName, GHObject, HObject};
 
 use crate::scripted::{Running, Start};
 
-/// Lacks the object `cold`. Prefetches end only when all who share the barrier have arrived.
+/// Lacks the object `cold`. Prefetches end only when all who share the barrier have arrived, and reads when nobody has the lock.
 #[derive(Clone)]
-struct ColdDisk(MemStore, Arc<Barrier>);
+struct ColdDisk(MemStore, Arc<Barrier>, Arc<Mutex<()>>);
 
 impl Residency for ColdDisk {
     fn is_cold(&self) -> bool {
@@ -27,7 +28,8 @@ impl Residency for ColdDisk {
 
 impl BulkRead for ColdDisk {
     fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64, _: bool) -> Result<Option<Bytes>, ReadError> {
-        unreachable!()
+        drop(self.2.lock());
+        Ok(None)
     }
 
     fn prefetch(&self, _: &ObjectRange) {
@@ -78,7 +80,7 @@ fn client(server: &Running, nonce: u32, requests: &'static [(u64, &'static str)]
 fn the_disk_gets_several_prefetches_at_once_and_other_clients_go_on() {
     for workers in [0, 1] {
         let (barrier, (_completions, queue)) = (Arc::new(Barrier::new(4)), completions());
-        let disk = ColdDisk(MemStore::new(), barrier.clone());
+        let disk = ColdDisk(MemStore::new(), barrier.clone(), Arc::default());
         let server = Start { workers, ..Start::new(EntityName::osd(0), Endpoint::Public) }.run_on(
             move || (disk, queue),
             |report| {
@@ -97,4 +99,31 @@ fn the_disk_gets_several_prefetches_at_once_and_other_clients_go_on() {
         assert_eq!([(); 4].map(|()| server.next()), ["1", "2", "3", "4"]);
         assert_eq!([waits, passes, server].map(Running::stop), [7; 3]);
     }
+}
+
+#[test]
+fn a_prefetch_does_not_wait_for_reads_of_data() {
+    let (disk, (_completions, queue)) =
+        (ColdDisk(MemStore::new(), Barrier::new(1).into(), Arc::default()), completions());
+    let data = disk.2.clone();
+    let slow_reads = data.lock().unwrap();
+    let read =
+        |n| Output::Read { token: Token(n), coll: Coll::Meta, oid: GHObject::min(), off: 0, len: 1, fresh: true };
+    let server = Start::new(EntityName::osd(0), Endpoint::Public).run_on(
+        move || (disk, queue),
+        move |report| {
+            move |input, out| match input {
+                Input::Start => out.extend((1..100).map(read)),
+                Input::Message { msg, .. } => report.send(msg.tid.to_string()).unwrap(),
+                _ => {}
+            }
+        },
+    );
+    let start = Instant::now();
+    let client = client(&server, 10, &[(1, "cold"), (2, "warm")]);
+    assert_eq!([(); 2].map(|()| server.next()), ["1", "2"]);
+    // After that long, they would be passed on without their prefetch.
+    assert!(start.elapsed() < Duration::from_secs(3));
+    drop(slow_reads);
+    assert_eq!([client, server].map(Running::stop), [7; 2]);
 }
