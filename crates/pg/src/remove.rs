@@ -20,6 +20,9 @@ use crate::replica;
 const RETRY: Duration = Duration::from_secs(60);
 /// A batch ends after clones with this many snapshots in all, each of which has a key in the index.
 const BATCH_SNAPS_MAX: usize = 1000;
+/// It also ends after objects of this size in all. Clients wait while the store frees their blocks, and it may have to look up
+/// the owners of each.
+const BATCH_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Deleting {
@@ -28,6 +31,8 @@ pub(crate) struct Deleting {
     next: GHObject,
     /// The end of a pause between batches (`osd_delete_sleep`).
     not_before: Option<Duration>,
+    /// How many objects were deleted since the last pause. A batch that was cut short needs none.
+    since_pause: usize,
 }
 
 impl Pg {
@@ -55,7 +60,7 @@ impl Pg {
         pg.write_metadata();
         mark_deleting(pg.id, &mut pg.txn);
         let colls = vec![Coll::Temp(pg.id), pg.coll()];
-        self.role = Role::Deleting(Deleting { colls, next: GHObject::min(), not_before: None });
+        self.role = Role::Deleting(Deleting { colls, next: GHObject::min(), not_before: None, since_pause: 0 });
         self.pg.entered(env, self.state_name());
     }
 
@@ -135,7 +140,7 @@ impl Deleting {
             false => Ok((Vec::new(), None)),
         };
         let (objects, next) = match batch {
-            Ok((objects, next)) => pg.with_few_snaps(env, objects, next),
+            Ok((objects, next)) => pg.shorten_batch(env, coll, objects, next),
             Err(e) => {
                 // Until all is gone, the copy must not count as removed.
                 self.not_before = Some(env.now.mono + RETRY);
@@ -143,7 +148,12 @@ impl Deleting {
                 return env.cluster_log(node::Level::Error, text);
             }
         };
-        self.not_before = (!env.cfg.delete_sleep.is_zero()).then(|| env.now.mono + env.cfg.delete_sleep);
+        self.since_pause += objects.len();
+        self.not_before = None;
+        if next.is_none() || self.since_pause >= env.cfg.target_transaction_size {
+            self.since_pause = 0;
+            self.not_before = (!env.cfg.delete_sleep.is_zero()).then(|| env.now.mono + env.cfg.delete_sleep);
+        }
         for oid in objects.into_iter().filter(|o| next.is_none() || !o.is_pgmeta()) {
             pg.txn.push(TxOp::Remove { coll, oid });
         }
@@ -166,20 +176,24 @@ impl Deleting {
 }
 
 impl PgCopy {
-    /// Shortens a batch whose clones have many snapshots. `next` is where the batch after it begins.
-    fn with_few_snaps(
+    /// Shortens a batch of large objects, or of clones with many snapshots. `next` is where the batch after it begins.
+    fn shorten_batch(
         &self,
         env: &Env,
+        coll: Coll,
         mut objects: Vec<GHObject>,
         next: Option<GHObject>,
     ) -> (Vec<GHObject>, Option<GHObject>) {
-        let mut snaps = 0;
+        let (mut snaps, mut bytes) = (0, 0);
         let is_too_many = |oid: &GHObject| {
-            let before = snaps;
+            if snaps >= BATCH_SNAPS_MAX || bytes >= BATCH_BYTES_MAX {
+                return true;
+            }
+            bytes += env.store.stat(coll, oid).ok().flatten().map_or(0, |stat| stat.size);
             if oid.hobj.is_snap() && !oid.is_pgmeta() {
                 snaps += self.snap_map.current(env.store, &oid.hobj).map_or(0, |snaps| snaps.len());
             }
-            before >= BATCH_SNAPS_MAX
+            false
         };
         let rest = objects.iter().position(is_too_many).and_then(|end| objects.drain(end..).next());
         (objects, rest.or(next))

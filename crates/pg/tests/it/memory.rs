@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use types::{OsdId, osdmap_flag};
 
-use crate::cluster::{Cluster, POOL, get, put};
+use crate::cluster::{Cluster, POOL, get, put, write_at};
 
 fn settled(osds: i32) -> Cluster {
     let mut c = Cluster::new(osds, osds as u8, 1);
@@ -65,6 +65,26 @@ fn a_deletion_removes_few_keys_at_a_time_however_long_the_log_is_and_however_man
     c.next_map(|inc, _| _ = inc.old_pools.insert(POOL));
     c.settle();
     assert!(c.pg(0).is_none() && c.most_keys_removed < 1100, "{}", c.most_keys_removed);
+}
+
+#[test]
+fn a_deletion_removes_few_large_objects_at_a_time_but_pauses_no_more_often() {
+    let mut c = settled(1);
+    for name in names("o", 15) {
+        c.send_op(0, &name, write_at(4 << 20, "x"));
+        c.settle();
+    }
+    let pause = Duration::from_secs(5);
+    (c.cfg.delete_sleep, c.cfg.target_transaction_size) = (pause, 10);
+    c.next_map(|inc, _| _ = inc.old_pools.insert(POOL));
+    c.settle();
+    // One after the temporary objects, and one after the first ten.
+    for _ in 0..2 {
+        assert!(c.pg(0).is_some());
+        c.tick(pause);
+        c.settle();
+    }
+    assert!(c.pg(0).is_none() && c.most_objects_removed <= 3, "{}", c.most_objects_removed);
 }
 
 #[test]

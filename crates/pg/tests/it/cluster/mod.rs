@@ -120,6 +120,8 @@ pub struct Cluster {
     pub client_bytes: u64,
     /// The most omap keys that one operation of a transaction has removed.
     pub most_keys_removed: usize,
+    /// The most objects that one transaction has removed.
+    pub most_objects_removed: usize,
     /// Flags of the ops that clients send.
     pub op_flags: u32,
     /// The namespace and the locator of clients' objects.
@@ -185,6 +187,7 @@ impl Cluster {
             older: None,
             sources_are_down: false,
             most_keys_removed: 0,
+            most_objects_removed: 0,
             client_bytes: 0,
             op_flags: 0,
             namespace: String::new(),
@@ -355,6 +358,8 @@ impl Cluster {
                             self.most_keys_removed = self.most_keys_removed.max(keys.len());
                         }
                     }
+                    let removed = txn.ops.iter().filter(|op| matches!(op, os::TxOp::Remove { .. })).count();
+                    self.most_objects_removed = self.most_objects_removed.max(removed);
                     host.live.apply(&txn).unwrap_or_else(|e| panic!("osd.{osd} {e}: {txn:?}"));
                     host.unsynced.push_back((token, txn));
                 }
