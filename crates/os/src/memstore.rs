@@ -510,16 +510,18 @@ impl ObjectRead for MemStore {
         Ok(keys.iter().filter_map(|k| Some((k.clone(), o.omap.get(k)?.clone()))).collect())
     }
 
-    fn omap_range(
+    fn omap_between(
         &self,
         coll: Coll,
         oid: &GHObject,
         after: Option<&[u8]>,
+        before: Option<&[u8]>,
         max: usize,
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError> {
         use std::ops::Bound::{Excluded, Unbounded};
         let Some(o) = self.omap_of(coll, oid)? else { return Ok((Vec::new(), false)) };
-        let mut rest = o.omap.range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
+        let rest = o.omap.range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
+        let mut rest = rest.take_while(|(key, _)| before.is_none_or(|before| key.as_bytes() < before)).fuse();
         let page = rest.by_ref().take(max).map(|(k, v)| (k.clone(), v.clone())).collect();
         Ok((page, rest.next().is_some()))
     }

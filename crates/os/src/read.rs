@@ -19,6 +19,12 @@ pub fn blocks_touched(ranges: &IntervalSet, size: u64) -> impl Iterator<Item = u
     })
 }
 
+/// The first key after all those that begin with `prefix`; `None` if there is none.
+pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat())
+}
+
 /// Why a read failed. A missing object is not an error but `Ok(None)`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
@@ -130,6 +136,18 @@ pub trait ObjectRead {
         oid: &GHObject,
         after: Option<&[u8]>,
         max: usize,
+    ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError> {
+        self.omap_between(coll, oid, after, None, max)
+    }
+    /// The same for keys below `before`. Callers that know an end should say so: beyond it, a store may have to step over many
+    /// removed keys before it finds the next one.
+    fn omap_between(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        after: Option<&[u8]>,
+        before: Option<&[u8]>,
+        max: usize,
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError>;
 
     /// The objects of a collection from `from` on in `ghobject_t` order, at most `max`, and the next object if there
@@ -144,4 +162,15 @@ pub trait ObjectRead {
 
     /// The space used by each pool's data. Pools without data may be missing.
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_where_its_last_byte_can_be_counted_up() {
+        assert_eq!([&b"ab"[..], b"a\xff\xff"].map(prefix_end), [Some(b"ac".to_vec()), Some(b"b".to_vec())]);
+        assert_eq!([&b""[..], b"\xff"].map(prefix_end), [None, None]);
+    }
 }

@@ -77,14 +77,15 @@ impl<T: ReadThrough> ObjectRead for T {
         self.below().omap_values(coll, oid, keys)
     }
 
-    fn omap_range(
+    fn omap_between(
         &self,
         coll: Coll,
         oid: &GHObject,
         after: Option<&[u8]>,
+        before: Option<&[u8]>,
         max: usize,
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError> {
-        self.below().omap_range(coll, oid, after, max)
+        self.below().omap_between(coll, oid, after, before, max)
     }
 
     fn list(&self, coll: Coll, from: &GHObject, max: usize) -> Result<(Vec<GHObject>, Option<GHObject>), ReadError> {

@@ -18,7 +18,7 @@ use std::fmt::Write;
 use bytes::Bytes;
 use denc::{ByteStr, Encode, Encoder};
 use node::Token;
-use os::{Coll, ObjectRead, ReadError, Transaction, TxOp};
+use os::{Coll, ObjectRead, ReadError, Transaction, TxOp, prefix_end};
 use sorted::{SortedMap, SortedSet};
 use types::{GHObject, HObject, LogEntry, PgId, PoolId, SNAP_DIR, SNAP_HEAD, SnapId, SnapSet, features};
 
@@ -229,9 +229,9 @@ pub(crate) fn next_to_trim(
         if found.len() >= max {
             break;
         }
-        let (pairs, _) = store.omap_range(Coll::Meta, &mapper(), Some(&prefix), max - found.len())?;
-        let ours = pairs.into_iter().take_while(|(key, _)| key.as_bytes().starts_with(&prefix));
-        found.extend(ours.filter_map(|(_, raw)| unframed::<SnapId, HObject>(raw)).map(|(_, clone)| clone));
+        let end = prefix_end(&prefix);
+        let (pairs, _) = store.omap_between(Coll::Meta, &mapper(), Some(&prefix), end.as_deref(), max - found.len())?;
+        found.extend(pairs.into_iter().filter_map(|(_, raw)| unframed::<SnapId, HObject>(raw)).map(|(_, clone)| clone));
     }
     Ok(found)
 }

@@ -284,11 +284,10 @@ fn omap_sum(
     const PAGE: usize = 256;
     const ROW_OVERHEAD: usize = 24;
     let (mut after, mut sum) = (from.to_vec(), 0);
-    while let Ok((rows, has_more)) = store.omap_range(coll, oid, Some(&after), PAGE) {
-        let ours = rows.partition_point(|(key, _)| to.is_none_or(|to| key.as_bytes() < to));
-        sum += rows[..ours].iter().map(|(key, value)| ROW_OVERHEAD + row_bytes(key.as_bytes(), value)).sum::<usize>();
+    while let Ok((rows, has_more)) = store.omap_between(coll, oid, Some(&after), to, PAGE) {
+        sum += rows.iter().map(|(key, value)| ROW_OVERHEAD + row_bytes(key.as_bytes(), value)).sum::<usize>();
         match rows.last() {
-            Some((last, _)) if has_more && ours == rows.len() => after = last.as_bytes().to_vec(),
+            Some((last, _)) if has_more => after = last.as_bytes().to_vec(),
             _ => break,
         }
     }

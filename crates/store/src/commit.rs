@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::aligned::AlignedBuf;
 use crate::alloc::{Phys, Run};
+use crate::backlog::Backlog;
 use crate::device::BlockDevice;
 use crate::direct_writes::{DirectWrites, Seq};
 use crate::discard;
@@ -35,9 +36,6 @@ const DEFERRED_MAX: usize = 8;
 /// Adjacent small data that will not be read soon bypasses the page cache from this size on. Each such write waits for the
 /// disk, which would take too long for scattered blocks.
 const UNCACHED_MIN: usize = 128 << 10;
-
-/// The maximum size of frozen overlays in memory while a checkpoint could be made.
-const FROZEN_MAX: usize = 128 << 20;
 
 /// How many runs of blocks a checkpoint frees while reads and writes wait.
 const FREED_TOGETHER: usize = 4096;
@@ -80,6 +78,7 @@ struct Deferred {
 #[derive(Debug)]
 pub struct Committer {
     pub shared: Arc<Shared>,
+    backlog: Arc<Backlog>,
     queue: Mutex<Queue>,
     /// Signals that something was queued, or that the store is stopping.
     queued: Condvar,
@@ -151,8 +150,10 @@ fn locked<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Committer {
     pub fn new(shared: Arc<Shared>, wal: Wal) -> Self {
         let committed_txn = wal.next_txn() - 1;
+        let backlog = shared.read_state().backlog.clone();
         Self {
             shared,
+            backlog,
             queue: Mutex::new(Queue { committed_txn, ..Queue::default() }),
             queued: Condvar::new(),
             direct_writes: DirectWrites::default(),
@@ -349,7 +350,7 @@ impl Committer {
     /// Checkpoints the oldest frozen overlay; `false` if there is none, or it is not committed yet.
     fn checkpoint(&self) -> Result<bool, String> {
         let Some(overlay) = self.oldest_frozen() else { return Ok(false) };
-        if locked(&self.queue).committed_txn < overlay.last_txn {
+        if self.committed_txn() < overlay.last_txn {
             return Ok(false);
         }
         self.write_deferred()?;
@@ -364,6 +365,7 @@ impl Committer {
             let mut state = self.shared.write_state();
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
             state.layers.frozen.pop_front();
+            state.backlog.pop();
             state.layers.base_ids = overlay.next_id;
             state.check();
             if cfg!(debug_assertions) {
@@ -547,7 +549,8 @@ impl Committer {
             }
             // Asked first: if a checkpoint ended in between, the log would go round without `log_would_grow` having seen it.
             let can_checkpoint = self.can_checkpoint();
-            if self.checkpoints_lag() || self.log_would_grow(batch) && (can_checkpoint || self.can_checkpoint()) {
+            let lags = self.backlog.is_too_long(self.committed_txn());
+            if lags || self.log_would_grow(batch) && (can_checkpoint || self.can_checkpoint()) {
                 self.wait_for_progress(seen);
                 continue;
             }
@@ -561,16 +564,6 @@ impl Committer {
         }
     }
 
-    /// Whether changes pile up in memory although a checkpoint could be made. The log may still have space then: large
-    /// changes are stored outside it.
-    fn checkpoints_lag(&self) -> bool {
-        let committed = locked(&self.queue).committed_txn;
-        let state = self.shared.read_state();
-        let frozen = &state.layers.frozen;
-        let bytes: usize = frozen.iter().map(|o| o.mem_bytes()).sum();
-        bytes > FROZEN_MAX && frozen.front().is_some_and(|o| o.last_txn <= committed)
-    }
-
     /// Whether a checkpoint is running, or could run without another commit.
     fn can_checkpoint(&self) -> bool {
         self.ready_for_checkpoint().is_some()
@@ -578,8 +571,11 @@ impl Committer {
 
     /// The last transaction of the newest frozen overlay that is committed as a whole.
     fn ready_for_checkpoint(&self) -> Option<u64> {
-        let committed = locked(&self.queue).committed_txn;
-        self.shared.read_state().layers.frozen.iter().map(|o| o.last_txn).rfind(|last| *last <= committed)
+        self.backlog.ready(self.committed_txn())
+    }
+
+    fn committed_txn(&self) -> u64 {
+        locked(&self.queue).committed_txn
     }
 
     /// Runs the checkpoint thread until the commit thread, which may be waiting for it, has ended, or the store fails.

@@ -18,6 +18,7 @@
 
 mod aligned;
 mod alloc;
+mod backlog;
 mod bitmap;
 mod buffers;
 mod cache_credit;

@@ -193,7 +193,7 @@ impl Layers {
     pub fn scan_all<E: From<KvError>>(&self, table: Table, each: &mut EachRow<'_, E>) -> Result<(), E> {
         let mut result = Ok(());
         // No key begins with 16 bytes of 0xff: the first ones hold a small number.
-        self.scan(None, table, &[], &[0xff; 16], &mut |key, value| {
+        self.scan_rows(None, table, &[], &[0xff; 16], &mut |key, value| {
             result = each(key, value);
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -216,7 +216,7 @@ impl Layers {
             return self.scan_rows(top, table, from, to, each);
         }
         let mut seen = KnownRange::new(table, from, to);
-        self.scan_rows(None, table, from, to, &mut |key, value| {
+        self.scan_below(table, from, to, &mut |key, value| {
             let flow = each(key, value);
             match &mut seen {
                 Some(seen) if flow.is_break() => seen.end_before(key),
@@ -227,6 +227,27 @@ impl Layers {
         })?;
         seen.into_iter().for_each(|seen| self.scanned().add(seen));
         Ok(())
+    }
+
+    /// Jumps from row to row while they are known and far apart, such as the items that are stuck at the head of a queue.
+    /// The range must not have rows of a dropped number, which look-ups would find.
+    fn scan_below(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        each: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), KvError> {
+        let next_from = |from: &[u8]| self.scanned().next_isolated(table, from).filter(|key| **key < *to);
+        let mut rest = from.to_vec();
+        while let Some(key) = next_from(&rest) {
+            if self.get(table, &key)?.is_some_and(|value| each(&key, &value).is_break()) {
+                return Ok(());
+            }
+            rest = key;
+            rest.push(0);
+        }
+        self.scan_rows(None, table, &rest, to, each)
     }
 
     fn scan_rows(

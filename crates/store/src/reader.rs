@@ -165,11 +165,12 @@ impl ObjectRead for Reader {
         Ok(out)
     }
 
-    fn omap_range(
+    fn omap_between(
         &self,
         coll: Coll,
         oid: &GHObject,
         after: Option<&[u8]>,
+        before: Option<&[u8]>,
         max: usize,
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError> {
         let mut page = Vec::new();
@@ -182,7 +183,8 @@ impl ObjectRead for Reader {
         if after.is_some() {
             from.push(0);
         }
-        let scanned = state.layers.scan(None, Table::Omap, &from, &key::numbered(id + 1, &[]), &mut |k, v| {
+        let to = before.map_or_else(|| key::numbered(id + 1, &[]), |before| key::numbered(id, before));
+        let scanned = state.layers.scan(None, Table::Omap, &from, &to, &mut |k, v| {
             more = page.len() >= max;
             if more {
                 return ControlFlow::Break(());

@@ -11,6 +11,7 @@ use os::{Coll, ReadError, Statfs};
 use types::GHObject;
 
 use crate::alloc::Phys;
+use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
 use crate::device::Devices;
 use crate::holes::HolePuncher;
@@ -69,6 +70,7 @@ impl Default for Options {
 #[derive(Debug)]
 pub struct State {
     pub layers: Layers,
+    pub backlog: Arc<Backlog>,
     pub alloc: SharedAllocator,
     /// Whether the table `shared` may have rows. If not, blocks are freed without looking there.
     pub may_share_blocks: bool,
@@ -152,6 +154,8 @@ impl State {
         let overlays = self.layers.frozen.iter().map(|o| &**o).chain([&self.layers.active]);
         let freed: u64 = overlays.flat_map(|o| &o.freed).map(|(_, n)| n).sum();
         assert_eq!(self.pending_free, freed, "the overlays list the blocks that wait for a checkpoint");
+        let frozen = self.layers.frozen.iter().map(|overlay| overlay.last_txn);
+        assert!(frozen.eq(self.backlog.last_txns()), "the backlog has the frozen overlays");
     }
 
     /// Closes the active overlay for a checkpoint and starts a new one.
@@ -169,6 +173,7 @@ impl State {
         self.layers.scanned().expire();
         (self.active_log_bytes, self.replaced_by_large) = (0, 0);
         self.freeze_point.randomize(FreezePoint::FULL * 7 / 8);
+        self.backlog.push(&frozen);
         self.layers.frozen.push_back(Arc::new(frozen));
     }
 }

@@ -330,6 +330,7 @@ impl Store {
             may_share_blocks: has_shared_blocks(&layers)?,
             colls: read_colls(&layers)?,
             layers,
+            backlog: Arc::default(),
             next_id: mark.next_id,
             next_txn: wal.next_txn(),
             pending_free: 0,
@@ -467,11 +468,12 @@ impl Store {
             || state.freeze_point.is_reached(state.active_log_bytes, shared.freeze_bytes())
             // One at a time: checkpoints may be slower than the writes.
             || state.replaced_by_large >= RETURN_AFTER && state.layers.frozen.is_empty();
-        // Queued under the lock, so that transactions are logged in the order of their numbers.
-        self.committer.enqueue(token, record, staged.direct);
+        // First, so that whoever commits the transaction finds the checkpoint that it makes possible.
         if full {
             state.freeze();
         }
+        // Queued under the lock, so that transactions are logged in the order of their numbers.
+        self.committer.enqueue(token, record, staged.direct);
         state.check();
         Ok(())
     }
@@ -588,6 +590,30 @@ mod tests {
     }
 
     #[test]
+    fn scans_do_not_read_removed_keys_beyond_their_end_or_behind_a_key_that_stays() {
+        let (coll, (disk, _, store)) =
+            (Coll::Meta, empty_store_with(Options { kv_cache_bytes: 0, ..Options::default() }));
+        let commit = |ops| {
+            store.submit(0, &Transaction { ops }).unwrap();
+            store.commit_step().unwrap();
+            store.committer.flush().unwrap();
+        };
+        let key = |n: u32| denc::ByteStr::from(format!("{n:05}"));
+        // So many others that the removed ones are not worth a merge.
+        let keys = (0..20_000).map(|n| (key(n), vec![1; 100].into())).collect();
+        commit(vec![TxOp::MkColl { coll, bits: 0 }, TxOp::OmapSet { coll, oid: object(0), keys }]);
+        commit(vec![TxOp::OmapRm { coll, oid: object(0), keys: (1..3000).map(key).collect() }]);
+        let scan = |before: Option<&[u8]>| {
+            disk.kv.empty_page_cache();
+            let (rows, _) = store.omap_between(coll, &object(0), None, before, 1).unwrap();
+            assert_eq!(rows[0].0, key(0));
+            disk.kv.waits()
+        };
+        let [with_end, first, again] = [Some(&b"00002"[..]), None, None].map(scan);
+        assert!(with_end < 15 && first > 50 && again < 15, "{with_end}, {first}, {again}");
+    }
+
+    #[test]
     fn an_operation_is_refused_if_the_one_before_removed_its_collection() {
         let (coll, (_, _, store)) = (Coll::Meta, empty_store());
         let (touch, remove) = (TxOp::Touch { coll, oid: object(0) }, TxOp::Remove { coll, oid: object(0) });
@@ -662,6 +688,22 @@ mod tests {
             failed
         });
         assert!(failures.count() > 2);
+    }
+
+    #[test]
+    fn commits_go_on_while_a_later_transaction_is_being_applied() {
+        let dir = std::env::temp_dir().join(format!("spirula-commits-{}", std::process::id()));
+        let (report, events) = std::sync::mpsc::channel();
+        Store::mkfs(&dir, &Geometry::new(Uuid::from_random([3; 16]), 64 << 20), [].into()).unwrap();
+        let store = Store::open(&dir, Options::default(), move |event| drop(report.send(event))).unwrap();
+        store.submit_held(7, &Transaction { ops: vec![TxOp::MkColl { coll: Coll::Meta, bits: 0 }] }).unwrap();
+        let applying = store.reader.shared.write_state();
+        store.release();
+        let event = events.recv_timeout(Duration::from_secs(20));
+        drop(applying);
+        drop(store);
+        fs::remove_dir_all(&dir).unwrap();
+        assert!(matches!(event, Ok(StoreEvent::Committed(tokens)) if tokens == [7]));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use denc::{ByteStr, Encoder};
-use os::TxOp;
+use os::{TxOp, prefix_end};
 use sorted::{SortedMap, SortedSet};
 use types::errno::{EINVAL, ENOENT, EOPNOTSUPP};
 use types::object_flag;
@@ -18,11 +18,10 @@ const LAST_BATCH: usize = 1024;
 /// Pairs in order, and whether there are more.
 type Page = (Vec<(ByteStr, Bytes)>, bool);
 
-/// Calls `take` for the pairs after `from` as long as their keys start with `prefix`, until it returns false. Returns
-/// whether it did. `read` reads at most so many pairs after a key.
+/// Calls `take` for the pairs after `from` until it returns false. Returns whether it did. `read` reads at most so many pairs
+/// after a key.
 fn scan_after(
     mut from: ByteStr,
-    prefix: &[u8],
     mut read: impl FnMut(&[u8], usize) -> Step<Page>,
     mut take: impl FnMut(&ByteStr, &Bytes) -> bool,
 ) -> Step<bool> {
@@ -30,9 +29,6 @@ fn scan_after(
     loop {
         let (pairs, more) = read(from.as_bytes(), max)?;
         for (key, value) in &pairs {
-            if !key.as_bytes().starts_with(prefix) {
-                return Ok(false);
-            }
             if !take(key, value) {
                 return Ok(true);
             }
@@ -70,9 +66,11 @@ impl Exec<'_, '_> {
             }
             from = key;
         }
-        let read =
-            |after: &[u8], max| store.omap_range(coll, &self.goid, Some(after), max).map_err(|e| self.damaged(e));
-        scan_after(from, prefix, read, take)
+        let end = prefix_end(prefix);
+        let read = |after: &[u8], max| {
+            store.omap_between(coll, &self.goid, Some(after), end.as_deref(), max).map_err(|e| self.damaged(e))
+        };
+        scan_after(from, read, take)
     }
 
     /// Scans within the limits of one request. The reply has a count, what `put` encodes of each pair, and whether there
@@ -290,7 +288,7 @@ mod tests {
     #[test]
     fn a_scan_reads_little_more_than_it_takes() {
         let keys: Vec<ByteStr> = (0..5000).map(|n| format!("{n:04}").into()).collect();
-        let scan = |prefix: &str, wanted: usize| {
+        let scan = |after: &str, wanted: usize| {
             let (mut read, mut taken) = (0, 0);
             let page = |after: &[u8], max: usize| {
                 let rest = &keys[keys.partition_point(|key| key.as_bytes() <= after)..];
@@ -298,14 +296,14 @@ mod tests {
                 read += page.len();
                 Ok((page.iter().map(|key| (key.clone(), Bytes::new())).collect(), page.len() < rest.len()))
             };
-            let more = scan_after(prefix.into(), prefix.as_bytes(), page, |_, _| {
+            let more = scan_after(after.into(), page, |_, _| {
                 taken += 1;
                 taken <= wanted
             });
             (more, taken.min(wanted), read)
         };
         assert_eq!(scan("12", 1), (Ok(true), 1, 16));
-        assert_eq!(scan("123", 1000), (Ok(false), 10, 16));
+        assert_eq!(scan("499", 1000), (Ok(false), 10, 10));
         assert_eq!(scan("", 5000), (Ok(false), 5000, 5000));
     }
 }

@@ -1,9 +1,10 @@
-use os::{MemStore, ObjectRead, Statfs};
+use denc::ByteStr;
+use os::{Coll, MemStore, ObjectRead, Statfs, Transaction, TxOp};
 use store::Store;
 use store::sim::SimDisk;
 use types::{GHObject, IntervalSet, PoolId};
 
-use crate::gen_txn::{Place, Rng, apply_both, contents, findings, first_txn, open, open_compressing, txn};
+use crate::gen_txn::{Place, Rng, apply_both, contents, findings, first_txn, object, open, open_compressing, txn};
 
 /// The size of each pool's data, and of all data. A store keeps these sums up to date, and computes them again when it opens.
 fn stored(store: &dyn ObjectRead) -> (Vec<(PoolId, u64)>, u64) {
@@ -37,6 +38,41 @@ fn random_transactions_read_as_in_the_model_before_and_after_commits_and_reopens
 fn compressed_data_reads_as_in_the_model_as_well() {
     let places = [Place::Files, Place::Files, Place::Raw, Place::Separate];
     run((32..56).zip(places.into_iter().cycle()), &|seed, disk| open_compressing(disk, seed).unwrap());
+}
+
+/// The store remembers what scans have found, and answers later ones from that.
+#[test]
+fn short_scans_between_changes_find_what_the_model_has() {
+    for (seed, objects) in [(1, 1), (2, 3), (3, 20), (4, 200)] {
+        let (mut rng, disk, coll) = (Rng(seed), Place::Files.disk(), Coll::Meta);
+        let (store, mut model) = (open(&disk).unwrap(), MemStore::new());
+        apply_both(&store, &mut model, 0, &first_txn());
+        let key = |rng: &mut Rng| ByteStr::from(format!("{:x}", rng.below(300)));
+        for step in 1..4000 {
+            let oid = object(rng.below(objects));
+            let [after, before] = [(); 2].map(|()| (rng.below(3) == 0).then(|| key(&mut rng)));
+            let [after, before] = [&after, &before].map(|key| key.as_ref().map(ByteStr::as_bytes));
+            let max = rng.below(40) as usize;
+            let scan = |s: &dyn ObjectRead| (s.omap_between(coll, &oid, after, before, max), s.list(coll, &oid, max));
+            let found = scan(&store);
+            assert_eq!(found, scan(&model), "seed {seed} step {step}");
+            let op = match rng.below(40) {
+                0 => TxOp::OmapClear { coll, oid },
+                1 => TxOp::Remove { coll, oid },
+                2..5 => TxOp::OmapRmRange { coll, oid, first: "3".into(), last: "a".into() },
+                5..20 => {
+                    let keys = (0..max).map(|_| (key(&mut rng), step.to_string().into())).collect();
+                    TxOp::OmapSet { coll, oid, keys }
+                }
+                _ => {
+                    let taken = found.0.unwrap().0.into_iter().map(|(key, _)| key);
+                    TxOp::OmapRm { coll, oid, keys: taken.filter(|_| rng.below(20) > 0).collect() }
+                }
+            };
+            assert!(apply_both(&store, &mut model, step, &Transaction { ops: vec![op] }));
+            store.commit_step().unwrap();
+        }
+    }
 }
 
 fn run(seeds: impl Iterator<Item = (u64, Place)>, open: &dyn Fn(u64, &SimDisk) -> Store) {
