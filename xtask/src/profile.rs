@@ -5,13 +5,17 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::needs::PYTHON;
 use crate::run::{output, root, run, run_with, target};
 
-/// The program, and the client that `bench_threads.py` needs.
-const BUILD: [&str; 9] = ["build", "--release", "-p", "spirula", "-p", "cli", "--bins", "--example", "read_load"];
+/// The program, the client that `bench_threads.py` needs, and the store's benchmark.
+const BUILD: [&str; 8] =
+    ["build", "--release", "-pspirula", "-pcli", "-pstore", "--bins", "--example=read_load", "--example=store-bench"];
+/// Enough for merges and for look-ups in many runs, which a cluster does not reach within seconds. Many more would outweigh
+/// all the rest.
+const STORE_OBJECTS: &str = "300000";
 /// Clients' reads and writes, images, recovery and scrub. What is not recorded is optimised for size.
 const LOADS: [&str; 8] = ["--only", "ours", "--rows", "load,images,recovery,scrub", "--seconds", "5", "--reps", "1"];
 
@@ -44,6 +48,7 @@ pub fn profile() -> Result<bool> {
     {
         bail!("the benchmark failed");
     }
+    record_store(&folder)?;
     let tools = root().join("tools");
     for old in entries(&tools)?.iter().filter(|file| file.extension().is_some_and(|kind| kind == "profdata")) {
         fs::remove_file(old).with_context(|| format!("cannot remove {}", old.display()))?;
@@ -53,6 +58,14 @@ pub fn profile() -> Result<bool> {
         run(&merge.display().to_string(), &["merge", "--sparse", "--output", &result.display().to_string(), &into])?;
     // Cargo does not know of the file, and would keep what it has built.
     Ok(done && run("cargo", &["clean", "--release"])?)
+}
+
+fn record_store(folder: &Path) -> Result<()> {
+    let (program, store) = (folder.join("release/examples/store-bench"), folder.join("store"));
+    let has_passed = run(&program.display().to_string(), &[&store.display().to_string(), STORE_OBJECTS, "256"])?;
+    fs::remove_dir_all(&store).with_context(|| format!("cannot remove {}", store.display()))?;
+    ensure!(has_passed, "the store's benchmark failed");
+    Ok(())
 }
 
 fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
