@@ -39,6 +39,8 @@ pub struct Allocator {
     blocks: u64,
     /// Used blocks that hold no object data, but a raw device's log and metadata.
     reserved: u64,
+    /// Blocks that count as used although they have not been chosen yet. At least so many are absent from `used`.
+    promised: u64,
     /// Where the next search starts.
     cursor: Phys,
     /// Blocks that the cursor has skipped for [`Self::alloc_apart`]. They count as free, so others may take them.
@@ -75,6 +77,7 @@ impl Allocator {
             used,
             blocks,
             reserved: 0,
+            promised: 0,
             cursor: 1,
             apart: 0..0,
             behind: 0,
@@ -98,9 +101,9 @@ impl Allocator {
         self.blocks
     }
 
-    /// How many blocks are in use.
+    /// How many blocks are in use or promised.
     pub fn used(&self) -> u64 {
-        self.used.len()
+        self.used.len() + self.promised
     }
 
     /// As [`Self::used`], without blocks that hold no object data.
@@ -113,6 +116,11 @@ impl Allocator {
         self.reserved = change(self.reserved);
     }
 
+    /// Changes how many free blocks must be left for [`Self::alloc_run`].
+    pub fn set_promised(&mut self, change: impl FnOnce(u64) -> u64) {
+        self.promised = change(self.promised);
+    }
+
     /// The blocks in use.
     pub fn bitmap(&self) -> &Bitmap {
         &self.used
@@ -122,9 +130,9 @@ impl Allocator {
         self.used.mem_bytes() + self.holes.mem_bytes()
     }
 
-    /// Marks a block as in use; `false` if it already is, or does not exist.
+    /// Marks a block as in use; `false` if it already is, or does not exist, or all free blocks are promised.
     pub fn claim(&mut self, block: Phys) -> bool {
-        if block >= self.blocks || !self.used.insert(block) {
+        if block >= self.blocks || self.used() >= self.blocks || !self.used.insert(block) {
             return false;
         }
         self.mark_written(block + 1);
@@ -201,11 +209,12 @@ impl Allocator {
     }
 
     /// Allocates `n` contiguous blocks, the last ones there are before `end`: data is put as far to the front as possible.
-    pub fn alloc_run(&mut self, end: Phys, n: u64) -> Option<Run> {
+    /// The error is that of [`Bitmap::last_absent_run`].
+    pub fn alloc_run(&mut self, end: Phys, n: u64) -> Result<Run, Phys> {
         let start = self.used.last_absent_run(end, n)?;
         self.used.change(start..start + n, true);
         self.mark_written(start + n);
-        Some((start, n))
+        Ok((start, n))
     }
 
     /// Continues the search at this block.
@@ -333,13 +342,13 @@ mod tests {
     #[test]
     fn contiguous_blocks_come_from_the_end() {
         let mut a = Allocator::new(1000);
-        assert_eq!((a.alloc_run(a.blocks(), 100), a.alloc_run(a.blocks(), 37)), (Some((900, 100)), Some((863, 37))));
+        assert_eq!((a.alloc_run(a.blocks(), 100), a.alloc_run(a.blocks(), 37)), (Ok((900, 100)), Ok((863, 37))));
         a.alloc(850).unwrap();
-        assert_eq!((a.alloc_run(a.blocks(), 13), a.alloc_run(a.blocks(), 12)), (None, Some((851, 12))));
+        assert_eq!((a.alloc_run(a.blocks(), 13), a.alloc_run(a.blocks(), 12)), (Err(0), Ok((851, 12))));
         a.free((870, 7));
         assert_eq!(
             (a.alloc_run(a.blocks(), 8), a.alloc_run(a.blocks(), 7), a.alloc_run(a.blocks(), 1)),
-            (None, Some((870, 7)), None)
+            (Err(0), Ok((870, 7)), Err(0))
         );
     }
 
@@ -350,7 +359,7 @@ mod tests {
         a.alloc(1400).unwrap();
         a.free((5, 1));
         a.alloc(99).unwrap();
-        assert_eq!((a.alloc(1), a.alloc_run(a.blocks(), 99)), (Some(vec![(5, 1)]), Some((1501, 99))));
+        assert_eq!((a.alloc(1), a.alloc_run(a.blocks(), 99)), (Some(vec![(5, 1)]), Ok((1501, 99))));
         assert_eq!((a.alloc(1), a.alloc(1)), (Some(vec![(1500, 1)]), None));
     }
 

@@ -11,6 +11,8 @@ const GROUPS: usize = WORDS / 64;
 pub const PAGE: u64 = 64 * WORDS as u64;
 /// The encoded bits of a page that is neither empty nor full.
 pub const PAGE_BYTES: usize = 8 * WORDS;
+/// After so many steps, [`Bitmap::last_absent_run`] stops. A step covers a gap, a word or a full page.
+const SEARCH_STEPS: u64 = 4096;
 
 /// Whether a word is neither empty nor full.
 fn is_mixed(word: u64) -> bool {
@@ -228,11 +230,21 @@ impl Bitmap {
     }
 
     /// The last `n` contiguous blocks below `end` that it does not contain: the first of them.
-    pub fn last_absent_run(&self, end: u64, n: u64) -> Option<u64> {
+    ///
+    /// A call only searches briefly. The error is the `end` with which to continue, or 0 if there is no such run.
+    pub fn last_absent_run(&self, end: u64, n: u64) -> Result<u64, u64> {
         // All blocks in `at..free_end` are absent.
-        let (mut at, mut free_end) = (end, end);
+        let (mut at, mut free_end, mut steps) = (end, end, 0);
         while free_end - at < n {
-            let word = at.checked_sub(1)? / 64;
+            if at == 0 {
+                return Err(0);
+            }
+            // Each call must make progress, however long the run is.
+            if steps >= SEARCH_STEPS && free_end < end {
+                return Err(free_end);
+            }
+            steps += 1;
+            let word = (at - 1) / 64;
             if self.page(place(at - 1).0).is_full() {
                 at = (at - 1) / PAGE * PAGE;
                 free_end = at;
@@ -250,7 +262,7 @@ impl Bitmap {
                 }
             }
         }
-        Some(free_end - n)
+        Ok(free_end - n)
     }
 
     /// The highest block that it contains.
@@ -409,7 +421,7 @@ mod tests {
         [100, 300, 302].iter().for_each(|b| assert!(set.insert(*b)));
         let runs = [(400, 97), (400, 98), (301, 1), (302, 1), (300, 200), (100, 101), (1000, 697), (1000, 698)];
         let expected = [Some(303), Some(202), Some(299), Some(301), None, None, Some(303), None];
-        assert_eq!(runs.map(|(end, n)| set.last_absent_run(end, n)), expected);
+        assert_eq!(runs.map(|(end, n)| set.last_absent_run(end, n).ok()), expected);
     }
 
     #[test]
@@ -424,9 +436,21 @@ mod tests {
         for _ in 0..3000 {
             let (end, n) = (below(5000), 1 + below(170));
             let plain = (0..(end + 1).saturating_sub(n)).rfind(|first| (*first..first + n).all(|b| !set.contains(b)));
-            assert_eq!(set.last_absent_run(end, n), plain, "{n} below {end}");
+            assert_eq!(set.last_absent_run(end, n), plain.ok_or(0), "{n} below {end}");
         }
         (PAGE..3 * PAGE).for_each(|block| _ = set.insert(block));
-        assert_eq!(set.last_absent_run(3 * PAGE + 5, 6), Some(PAGE - 6));
+        assert_eq!(set.last_absent_run(3 * PAGE + 5, 6), Ok(PAGE - 6));
+    }
+
+    #[test]
+    fn a_search_that_stops_in_the_middle_of_a_run_finds_it_when_continued() {
+        for word in SEARCH_STEPS - 5..SEARCH_STEPS {
+            let mut set = Bitmap::default();
+            (0..2 * SEARCH_STEPS).for_each(|n| _ = set.insert(64 * n));
+            let first = 64 * word + 1;
+            set.change(first..first + 255, false);
+            let end = set.last_absent_run(128 * SEARCH_STEPS, 255).unwrap_err();
+            assert_eq!(set.last_absent_run(end, 255), Ok(first));
+        }
     }
 }
