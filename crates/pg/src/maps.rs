@@ -33,6 +33,7 @@ impl Pg {
             self.start_interval(env, &last, next);
         } else if let Role::Primary(p) = &mut self.role {
             p.advance_map(&mut self.pg, env, &pool_before);
+            p.refresh_space_reports(&mut self.pg, env, &last);
         }
         let mut children = self.split_off(env, &last);
         self.finish(env);

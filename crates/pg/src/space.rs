@@ -323,6 +323,15 @@ impl Primary {
         }
     }
 
+    /// Asks for new reports if a replica is no longer full. By its old one, writes that cannot wait would be refused.
+    pub(crate) fn refresh_space_reports(&mut self, pg: &mut PgCopy, env: &mut Env, last: &OsdMap) {
+        let is_full = |map: &OsdMap, osd: OsdId| map.state(osd) & osd_state::FULL != 0;
+        let is_cleared = |osd: &OsdId| *osd != pg.whoami && is_full(last, *osd) && !is_full(&pg.map, *osd);
+        if self.all_activated() && self.actingbackfill.iter().any(is_cleared) {
+            self.renew_leases(pg, env);
+        }
+    }
+
     /// Whether recovery or backfill would fill up an OSD (Ceph: `recovery_toofull`, `backfill_toofull`).
     ///
     /// Unlike in Ceph, a full OSD that lacks no objects stops no recovery. Otherwise nothing would be copied to a new OSD that
