@@ -78,11 +78,11 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// Appends a frame. `preamble` is that of crc mode, with its crc; `segments` are those that it counts.
-    pub fn put_frame(&mut self, preamble: &[u8; PREAMBLE_LEN], segments: &[&[u8]], out: &mut Vec<u8>) {
-        let (first, others) = segments.split_first().expect("a frame has a segment");
+    /// Appends a frame. `preamble` is that of crc mode, with its crc; it counts the segments `first` and `others`, which
+    /// may consist of several parts.
+    pub fn put_frame(&mut self, preamble: &[u8; PREAMBLE_LEN], first: &[u8], others: &[&[&[u8]]], out: &mut Vec<u8>) {
         let (inline, rest) = first.split_at(first.len().min(INLINE_LEN));
-        let others_len: usize = others.iter().map(|s| padded(s.len())).sum();
+        let others_len: usize = others.iter().map(|parts| padded(parts.iter().map(|part| part.len()).sum())).sum();
         out.reserve(HEAD_LEN + padded(rest.len()) + others_len + BLOCK_LEN + 2 * TAG_LEN);
 
         self.put_part(out, |out| {
@@ -91,12 +91,12 @@ impl Sealer {
             out.resize(out.len() + INLINE_LEN - inline.len(), 0);
         });
         if !rest.is_empty() {
-            self.put_part(out, |out| put_padded(out, rest));
+            self.put_part(out, |out| put_padded(out, &[rest]));
         }
         if !others.is_empty() {
             self.put_part(out, |out| {
                 others.iter().for_each(|segment| put_padded(out, segment));
-                put_padded(out, &[LATE_COMPLETE]);
+                put_padded(out, &[&[LATE_COMPLETE]]);
             });
         }
     }
@@ -110,9 +110,10 @@ impl Sealer {
     }
 }
 
-fn put_padded(out: &mut Vec<u8>, bytes: &[u8]) {
-    out.extend_from_slice(bytes);
-    out.resize(out.len() + padded(bytes.len()) - bytes.len(), 0);
+fn put_padded(out: &mut Vec<u8>, parts: &[&[u8]]) {
+    let start = out.len();
+    parts.iter().for_each(|part| out.extend_from_slice(part));
+    out.resize(start + padded(out.len() - start), 0);
 }
 
 /// The first part of a frame, decrypted.
@@ -222,14 +223,14 @@ mod tests {
             let data = [0; 100];
             let segments: Vec<&[u8]> = lens.iter().map(|len| &data[..*len as usize]).collect();
             let mut frame = Vec::new();
-            sealer.put_frame(&[0; 32], &segments, &mut frame);
+            let others: Vec<_> = segments[1..].chunks(1).collect();
+            sealer.put_frame(&[0; 32], segments[0], &others, &mut frame);
             assert_eq!((frame.len(), HEAD_LEN + Opener::rest_len(lens)), (total, total), "{lens:?}");
         }
     }
 
     #[test]
     fn a_frame_that_is_changed_repeated_or_left_out_is_noticed() {
-        let segments: [&[u8]; 2] = [&[1; 60], &[2; 20]];
         let lens = [60, 20];
         let read = |opener: &mut Opener, frame: &[u8]| {
             let (head, rest) = frame.split_first_chunk().unwrap();
@@ -238,8 +239,8 @@ mod tests {
         };
         let ((mut sealer, _), (_, mut opener)) = client_and_server();
         let (mut first, mut second) = (Vec::new(), Vec::new());
-        sealer.put_frame(&[0; 32], &segments, &mut first);
-        sealer.put_frame(&[0; 32], &segments, &mut second);
+        sealer.put_frame(&[0; 32], &[1; 60], &[&[&[2; 20]]], &mut first);
+        sealer.put_frame(&[0; 32], &[1; 60], &[&[&[2; 20]]], &mut second);
         for at in 0..first.len() {
             let mut changed = first.clone();
             changed[at] ^= 1;

@@ -104,7 +104,7 @@ pub fn recorded_messages() -> Vec<MessageFrame> {
             data_off: number(6),
             front: bytes(f[7]),
             middle: bytes(f[8]),
-            data: bytes(f[9]),
+            data: bytes(f[9]).into(),
         }
     };
     text(include_bytes!("../../messages/testdata/recorded.txt.gz")).lines().map(parse).collect()
@@ -124,7 +124,7 @@ fn message_targets() -> Vec<Target> {
                 wire.version = noise.below(12) as u16;
             }
             if noise.below(4) == 0 {
-                wire.data = wire.data.slice(..noise.below(wire.data.len() + 1));
+                wire.data = wire.data.to_bytes().slice(..noise.below(wire.data.len() + 1)).into();
             }
             if let Ok(message) = Message::decode(wire, features::ALL) {
                 message.encode(features::ALL);
@@ -241,12 +241,11 @@ fn wire_targets() -> Vec<Target> {
     };
     let good_crcs = move |noise: &mut Noise, payload: &[u8]| {
         let mut tx = TxQueue::default();
-        let none = Bytes::new();
-        put_frame(&mut tx, Codec::CrcRev1, Tag::Hello, &hello, [&none, &none, &none]);
+        put_frame(&mut tx, Codec::CrcRev1, Tag::Hello, &hello, None);
         for _ in 0..1 + noise.below(3) {
             let tag = CONTROL_TAGS[noise.below(CONTROL_TAGS.len())];
             let payload = if payload.is_empty() { &[0] } else { payload };
-            put_frame(&mut tx, Codec::CrcRev1, tag, payload, [&none, &none, &none]);
+            put_frame(&mut tx, Codec::CrcRev1, tag, payload, None);
         }
         let mut m = server();
         let link = m.accept(now, "127.0.0.1:9".parse().expect("an address"));

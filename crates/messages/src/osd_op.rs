@@ -5,7 +5,8 @@ use bytes::Bytes;
 use denc::{ByteStr, DecodeError, Decoder, Encoder};
 use types::osd_op::{OSD_OP_SIZE, OpArgs, OsdOp, op, osd_flag};
 use types::{
-    EVersion, EntityName, Epoch, HObject, ObjectLocator, OsdReqId, PgId, RequestRedirect, SnapId, SpgId, UTime, Version,
+    DataSegment, EVersion, EntityName, Epoch, HObject, KnownCrcs, ObjectLocator, OsdReqId, PgId, RequestRedirect,
+    SnapId, SpgId, UTime, Version,
 };
 
 use crate::MessageFrame;
@@ -32,6 +33,8 @@ pub struct MOSDOp {
     /// 0 for the first attempt, -1 if unknown.
     pub retry_attempt: i32,
     pub features: u64,
+    /// For the ops' data. Not a part of the encoding.
+    pub known_crcs: KnownCrcs,
 }
 
 impl Default for MOSDOp {
@@ -49,6 +52,7 @@ impl Default for MOSDOp {
             snaps: Vec::new(),
             retry_attempt: -1,
             features: 0,
+            known_crcs: KnownCrcs::NONE,
         }
     }
 }
@@ -88,13 +92,14 @@ impl MOSDOp {
     }
 
     /// The fields of the object, which follow the trace in version 8 and precede the ops in older versions.
-    fn decode_tail(&mut self, d: &mut Decoder, data: Bytes) -> Result<(), DecodeError> {
+    fn decode_tail(&mut self, d: &mut Decoder, data: &DataSegment) -> Result<(), DecodeError> {
         self.hobj.oid = d.get()?;
         let heads = decode_heads(d, |d| Ok(d.u16()?.into()))?;
         self.hobj.snap = d.u64()?;
         self.snap_seq = d.u64()?;
         self.snaps = d.get()?;
-        self.ops = OsdOp::split_data(heads, data)?;
+        self.ops = OsdOp::split_data(heads, data.to_bytes())?;
+        self.known_crcs = data.known_crcs();
         Ok(())
     }
 
@@ -136,7 +141,7 @@ impl MOSDOp {
         d.get::<EVersion>()?;
         let locator: ObjectLocator = d.get()?;
         op.pgid = d.get::<PgId>()?.into();
-        op.decode_tail(d, frame.data.clone())?;
+        op.decode_tail(d, &frame.data)?;
         op.retry_attempt = if frame.version >= 4 { d.i32()? } else { -1 };
         op.features = if frame.version >= 5 { d.u64()? } else { 0 };
         if frame.version >= 6 {
@@ -176,7 +181,7 @@ impl Payload for MOSDOp {
         e.put(&self.snaps);
         e.i32(self.retry_attempt);
         e.u64(self.features);
-        frame.data = OsdOp::join_data(&self.ops);
+        frame.data = OsdOp::join_data(&self.ops).into();
     }
 
     fn decode_payload(d: &mut Decoder, frame: &MessageFrame) -> Result<Self, DecodeError> {
@@ -188,7 +193,7 @@ impl Payload for MOSDOp {
         op.client_inc = d.u32()?;
         op.mtime = d.get()?;
         let locator = d.get()?;
-        op.decode_tail(d, frame.data.clone())?;
+        op.decode_tail(d, &frame.data)?;
         op.retry_attempt = d.i32()?;
         op.features = d.u64()?;
         op.set_place(locator);
@@ -339,7 +344,7 @@ impl Payload for MOSDOpReply {
         e.u64(self.user_version);
         e.put(&self.redirect);
         e.put(&Trace::default());
-        frame.data = self.join_outdata();
+        frame.data = self.join_outdata().into();
     }
 
     fn decode_payload(d: &mut Decoder, frame: &MessageFrame) -> Result<Self, DecodeError> {
@@ -349,7 +354,7 @@ impl Payload for MOSDOpReply {
         let (bad_replay_version, map_epoch) = (d.get()?, d.u32()?);
         let heads = decode_heads(d, Decoder::u32)?;
         let retry_attempt = d.i32()?;
-        let mut data = Decoder::new(frame.data.clone());
+        let mut data = Decoder::new(frame.data.to_bytes());
         let result_of = |(op, len): (OsdOp, u32)| {
             let rval = d.i32()?;
             Ok(OpResult { op, rval, outdata: data.take(len as usize)? })

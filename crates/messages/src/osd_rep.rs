@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use types::pg_info::PgHitSetHistory;
-use types::{EVersion, Epoch, HObject, LogEntry, OsdReqId, PgShard, PgStat, ShardId, SpgId};
+use types::{DataSegment, EVersion, Epoch, HObject, LogEntry, OsdReqId, PgShard, PgStat, ShardId, SpgId};
 
 use crate::payload::message;
 
@@ -30,7 +30,7 @@ pub struct MOSDRepOp {
     pub updated_hit_set_history: Option<PgHitSetHistory>,
     /// All members have committed the writes up to this version.
     pub min_last_complete_ondisk: EVersion,
-    pub data: Bytes,
+    pub data: DataSegment,
 }
 message!(MOSDRepOp = 112, v 3 / 1;
     map_epoch, since 2 min_epoch or map_epoch, since 2 pad 24, reqid, pgid, poid, acks_wanted, version,
@@ -40,11 +40,11 @@ message!(MOSDRepOp = 112, v 3 / 1;
 /// Where in a page the data of an `MOSDRepOp` has to begin for the largest write in its transaction to begin a page: then
 /// the receiver can write that to its disk without copying it. The end of the encoding says how long that write is, and
 /// where it begins (Ceph: `Transaction::get_data_alignment`).
-fn page_offset(transaction: &Bytes) -> u16 {
+fn page_offset(transaction: &DataSegment) -> u16 {
     const PAGE: u32 = 4096;
     /// Version, oldest reader, and two lengths.
     const BEFORE_WRITES: u32 = 10;
-    let Some((_, end)) = transaction.split_last_chunk::<16>() else { return 0 };
+    let Some(end) = transaction.parts().last().and_then(|part| part.last_chunk::<16>()) else { return 0 };
     let number = |at: usize| u32::from_le_bytes([end[at], end[at + 1], end[at + 2], end[at + 3]]);
     let (longest, begins_at) = (number(0), number(8));
     if longest == 0 { 0 } else { (PAGE - begins_at.wrapping_add(BEFORE_WRITES) % PAGE) as u16 % PAGE as u16 }

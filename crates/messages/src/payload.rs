@@ -88,8 +88,8 @@ impl Decode for Trace {
 /// - `field` (or `pgid.shard`): in all versions.
 /// - `since N field`: since version N; `since N field or other` takes `other`'s value before that.
 /// - `pad N`: N bytes of zero, ignored when read.
-/// - `data field`: the data segment. `data field at place` also sets how the receiver should align it, which the function
-///   `place` finds in the data.
+/// - `data field`: the data segment. With `data field at place`, the field is a [`types::DataSegment`], and the function
+///   `place` finds in it how the receiver should align it.
 /// - `old N`: messages of versions below N are refused.
 macro_rules! message {
     ($name:ident = $kind:literal, v $version:literal / $compat:literal $(, prio $prio:ident)?; $($layout:tt)*) => {
@@ -122,10 +122,11 @@ macro_rules! message {
     (@encode $m:ident $e:ident $w:ident;) => {};
     (@encode $m:ident $e:ident $w:ident; data $field:ident at $place:ident $(, $($rest:tt)*)?) => {
         $w.data_off = $place(&$m.$field);
-        crate::payload::message!(@encode $m $e $w; data $field $(, $($rest)*)?);
+        $w.data = $m.$field.clone();
+        $(crate::payload::message!(@encode $m $e $w; $($rest)*);)?
     };
     (@encode $m:ident $e:ident $w:ident; data $field:ident $(, $($rest:tt)*)?) => {
-        $w.data = $m.$field.clone();
+        $w.data = $m.$field.clone().into();
         $(crate::payload::message!(@encode $m $e $w; $($rest)*);)?
     };
     (@encode $m:ident $e:ident $w:ident; pad $n:literal $(, $($rest:tt)*)?) => {
@@ -150,10 +151,11 @@ macro_rules! message {
 
     (@decode $m:ident $d:ident $w:ident;) => {};
     (@decode $m:ident $d:ident $w:ident; data $field:ident at $place:ident $(, $($rest:tt)*)?) => {
-        crate::payload::message!(@decode $m $d $w; data $field $(, $($rest)*)?);
+        $m.$field = $w.data.clone();
+        $(crate::payload::message!(@decode $m $d $w; $($rest)*);)?
     };
     (@decode $m:ident $d:ident $w:ident; data $field:ident $(, $($rest:tt)*)?) => {
-        $m.$field = $w.data.clone();
+        $m.$field = $w.data.to_bytes();
         $(crate::payload::message!(@decode $m $d $w; $($rest)*);)?
     };
     (@decode $m:ident $d:ident $w:ident; pad $n:literal $(, $($rest:tt)*)?) => {

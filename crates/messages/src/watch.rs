@@ -52,7 +52,7 @@ impl Payload for MWatchNotify {
         e.blob(&self.payload);
         e.i32(self.return_code);
         e.u64(self.notifier_gid);
-        frame.data = self.replies.clone();
+        frame.data = self.replies.clone().into();
     }
 
     fn decode_payload(d: &mut Decoder, frame: &MessageFrame) -> Result<Self, DecodeError> {
@@ -61,7 +61,7 @@ impl Payload for MWatchNotify {
         let payload = if inner >= 1 { d.blob()? } else { Bytes::new() };
         let return_code = if frame.version >= 2 { d.i32()? } else { 0 };
         let notifier_gid = if frame.version >= 3 { d.u64()? } else { 0 };
-        let replies = frame.data.clone();
+        let replies = frame.data.to_bytes();
         Ok(Self { opcode, cookie, ver, notify_id, payload, return_code, notifier_gid, replies })
     }
 }

@@ -197,7 +197,7 @@ impl Connection {
         let payload = control.payload();
         let recording = matches!(self.phase, Phase::Banner | Phase::Hello | Phase::Auth | Phase::AuthDecision);
         let before = self.tx.len();
-        self.put_frame(control.tag(), &payload, [&Bytes::new(), &Bytes::new(), &Bytes::new()]);
+        self.put_frame(control.tag(), &payload, None);
         if recording {
             self.sent.extend(self.tx.copy_from(before));
         }
@@ -205,13 +205,13 @@ impl Connection {
 
     pub fn send_message(&mut self, message: &MessageFrame, seq: u64, ack_seq: u64) {
         let header = message_header(message, seq, ack_seq);
-        self.put_frame(Tag::Message, &header, [&message.front, &message.middle, &message.data]);
+        self.put_frame(Tag::Message, &header, Some(message));
     }
 
-    fn put_frame(&mut self, tag: Tag, head: &[u8], rest: [&Bytes; 3]) {
+    fn put_frame(&mut self, tag: Tag, head: &[u8], message: Option<&MessageFrame>) {
         match &mut self.sealer {
-            Some(sealer) => put_sealed_frame(&mut self.tx, sealer, tag, head, rest),
-            None => put_frame(&mut self.tx, self.codec, tag, head, rest),
+            Some(sealer) => put_sealed_frame(&mut self.tx, sealer, tag, head, message),
+            None => put_frame(&mut self.tx, self.codec, tag, head, message),
         }
     }
 

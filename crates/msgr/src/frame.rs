@@ -16,7 +16,7 @@
 
 use auth::secure::{HEAD_LEN, Head, Opener, Sealer};
 use bytes::{Buf as _, Bytes, BytesMut};
-use types::crc32c;
+use types::{MessageFrame, crc32c};
 
 use crate::error::ProtocolError;
 use crate::tx::TxQueue;
@@ -116,6 +116,8 @@ const LATE_ABORTED: u8 = 0x01;
 pub struct Frame {
     pub tag: Tag,
     pub segments: [Bytes; SEGMENTS],
+    /// The checksum of the last of the four, if the frame had one for it.
+    pub data_crc: Option<u32>,
 }
 
 /// A valid preamble.
@@ -413,15 +415,16 @@ impl FrameReader {
             let rest = split_frame(&mut self.buf, rest);
             (self.preamble, *head) = (None, None);
             if let Some(segments) = opener.open_rest(&first, preamble.lens(), rest)? {
-                return Ok(Some(Frame { tag: preamble.tag, segments }));
+                return Ok(Some(Frame { tag: preamble.tag, segments, data_crc: None }));
             }
         }
     }
 }
 
-fn check(tag: Tag, index: usize, segment: &[u8], crc: &[u8]) -> Result<(), ProtocolError> {
+/// Returns the checksum if it is correct.
+fn check(tag: Tag, index: usize, segment: &[u8], crc: &[u8]) -> Result<u32, ProtocolError> {
     let crc = u32::from_le_bytes(crc.try_into().expect("the caller cut 4 bytes"));
-    if crc32c(u32::MAX, segment) == crc { Ok(()) } else { Err(ProtocolError::SegmentCrc { tag, index }) }
+    if crc32c(u32::MAX, segment) == crc { Ok(crc) } else { Err(ProtocolError::SegmentCrc { tag, index }) }
 }
 
 fn open_rev1(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolError> {
@@ -433,17 +436,18 @@ fn open_rev1(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolErro
     let mut segment = |index: usize| body.split_to(p.len[index] as usize);
     let segments = [head, segment(1), segment(2), segment(3)];
     if p.count == 1 {
-        return Ok(Some(Frame { tag: p.tag, segments }));
+        return Ok(Some(Frame { tag: p.tag, segments, data_crc: None }));
     }
     match body[0] & 0x0f {
         LATE_COMPLETE => {}
         LATE_ABORTED => return Ok(None),
         _ => return Err(ProtocolError::LateStatus { tag: p.tag, status: body[0] }),
     }
+    let mut crcs = [None; SEGMENTS];
     for (i, segment) in segments.iter().enumerate().take(p.count).skip(1) {
-        check(p.tag, i, segment, &body[4 * i - 3..4 * i + 1])?;
+        crcs[i] = Some(check(p.tag, i, segment, &body[4 * i - 3..4 * i + 1])?);
     }
-    Ok(Some(Frame { tag: p.tag, segments }))
+    Ok(Some(Frame { tag: p.tag, segments, data_crc: crcs[SEGMENTS - 1] }))
 }
 
 fn open_rev0(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolError> {
@@ -454,19 +458,21 @@ fn open_rev0(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolErro
     if body[0] & LATE_ABORTED != 0 {
         return Ok(None);
     }
+    let mut crcs = [None; SEGMENTS];
     for (i, segment) in segments.iter().enumerate().take(p.count) {
-        check(p.tag, i, segment, &body[4 * i + 1..4 * i + 5])?;
+        crcs[i] = Some(check(p.tag, i, segment, &body[4 * i + 1..4 * i + 5])?);
     }
-    Ok(Some(Frame { tag: p.tag, segments }))
+    Ok(Some(Frame { tag: p.tag, segments, data_crc: crcs[SEGMENTS - 1] }))
 }
 
-/// The preamble of a frame, and how many of the segments `rest` it has. Trailing empty segments are omitted.
-fn preamble(tag: Tag, head: &[u8], rest: [&Bytes; SEGMENTS - 1]) -> ([u8; PREAMBLE], usize) {
-    let others = rest.iter().rposition(|s| !s.is_empty()).map_or(0, |i| i + 1);
+/// The preamble of a frame, and how many of the message's segments it has. Trailing empty segments are omitted.
+fn preamble(tag: Tag, head: &[u8], message: Option<&MessageFrame>) -> ([u8; PREAMBLE], usize) {
+    let rest = message.map_or([0; SEGMENTS - 1], |m| [m.front.len(), m.middle.len(), m.data.len()]);
+    let others = rest.iter().rposition(|len| *len > 0).map_or(0, |i| i + 1);
     let mut preamble = [0; PREAMBLE];
     preamble[0] = tag as u8;
     preamble[1] = 1 + others as u8;
-    let lens = std::iter::once(head.len()).chain(rest[..others].iter().map(|s| s.len()));
+    let lens = std::iter::once(head.len()).chain(rest[..others].iter().copied());
     for (i, len) in lens.enumerate() {
         let len = u32::try_from(len).expect("no segment reaches 4 GiB");
         let align = if i == SEGMENTS - 1 { DATA_ALIGN } else { ALIGN };
@@ -484,19 +490,24 @@ pub(crate) fn put_sealed_frame(
     sealer: &mut Sealer,
     tag: Tag,
     head: &[u8],
-    rest: [&Bytes; SEGMENTS - 1],
+    message: Option<&MessageFrame>,
 ) {
-    let (preamble, others) = preamble(tag, head, rest);
-    let segments: [&[u8]; SEGMENTS] = [head, rest[0], rest[1], rest[2]];
+    let (preamble, others) = preamble(tag, head, message);
     let mut frame = Vec::new();
-    sealer.put_frame(&preamble, &segments[..=others], &mut frame);
+    match message {
+        Some(m) => {
+            let data: Vec<&[u8]> = m.data.parts().map(|part| &part[..]).collect();
+            let rest: [&[&[u8]]; SEGMENTS - 1] = [&[&m.front], &[&m.middle], &data];
+            sealer.put_frame(&preamble, head, &rest[..others], &mut frame);
+        }
+        None => sealer.put_frame(&preamble, head, &[], &mut frame),
+    }
     tx.put_bytes(&frame.into());
 }
 
-/// Appends a frame with segment `head` and the segments `rest`.
-pub fn put_frame(tx: &mut TxQueue, codec: Codec, tag: Tag, head: &[u8], rest: [&Bytes; SEGMENTS - 1]) {
-    let (preamble, others) = preamble(tag, head, rest);
-    let rest = &rest[..others];
+/// Appends a frame with segment `head`, followed by the segments of `message`.
+pub fn put_frame(tx: &mut TxQueue, codec: Codec, tag: Tag, head: &[u8], message: Option<&MessageFrame>) {
+    let (preamble, others) = preamble(tag, head, message);
     tx.put(&preamble);
     tx.put(head);
     match codec {
@@ -504,26 +515,33 @@ pub fn put_frame(tx: &mut TxQueue, codec: Codec, tag: Tag, head: &[u8], rest: [&
             if !head.is_empty() {
                 tx.put(&crc32c(u32::MAX, head).to_le_bytes());
             }
-            if others > 0 {
+            if let Some(message) = message.filter(|_| others > 0) {
                 let mut epilogue = [0; 1 + 4 * (SEGMENTS - 1)];
                 epilogue[0] = LATE_COMPLETE;
-                put_segments(tx, rest, &mut epilogue[1..]);
+                put_segments(tx, message, others, &mut epilogue[1..]);
                 tx.put(&epilogue);
             }
         }
         Codec::CrcRev0 => {
             let mut epilogue = [0; 1 + 4 * SEGMENTS];
             epilogue[1..5].copy_from_slice(&crc32c(u32::MAX, head).to_le_bytes());
-            put_segments(tx, rest, &mut epilogue[5..]);
+            if let Some(message) = message {
+                put_segments(tx, message, others, &mut epilogue[5..]);
+            }
             tx.put(&epilogue);
         }
     }
 }
 
-fn put_segments(tx: &mut TxQueue, segments: &[&Bytes], crcs: &mut [u8]) {
-    for (segment, crc) in segments.iter().zip(crcs.chunks_exact_mut(4)) {
+/// Appends the first `count` segments of a message, and writes their checksums to `crcs`.
+fn put_segments(tx: &mut TxQueue, m: &MessageFrame, count: usize, crcs: &mut [u8]) {
+    for (segment, crc) in [&m.front, &m.middle].into_iter().zip(crcs.chunks_exact_mut(4)).take(count) {
         crc.copy_from_slice(&crc32c(u32::MAX, segment).to_le_bytes());
         tx.put_bytes(segment);
+    }
+    if count == SEGMENTS - 1 {
+        crcs[8..].copy_from_slice(&m.data.crc32c(u32::MAX).to_le_bytes());
+        m.data.parts().for_each(|part| tx.put_bytes(part));
     }
 }
 
@@ -533,8 +551,8 @@ mod tests {
 
     /// A frame with so many bytes, as it is sent.
     fn frame_of(bytes: usize) -> Bytes {
-        let (mut tx, none) = (TxQueue::default(), Bytes::new());
-        put_frame(&mut tx, Codec::default(), Tag::Hello, &vec![7; bytes], [&none; 3]);
+        let mut tx = TxQueue::default();
+        put_frame(&mut tx, Codec::default(), Tag::Hello, &vec![7; bytes], None);
         tx.take_all()
     }
 

@@ -1,6 +1,6 @@
 //! Messages in frames: the header with its sequence numbers, and three segments whose content msgr does not decode.
 
-use types::MessageFrame;
+use types::{DataSegment, MessageFrame};
 
 use crate::error::ProtocolError;
 use crate::frame::{Codec, Frame, Tag, put_frame};
@@ -34,7 +34,7 @@ pub(crate) fn data_offset(header: &[u8]) -> u16 {
 
 /// Appends a message.
 pub fn put_message(tx: &mut TxQueue, codec: Codec, m: &MessageFrame, seq: u64, ack_seq: u64) {
-    put_frame(tx, codec, Tag::Message, &message_header(m, seq, ack_seq), [&m.front, &m.middle, &m.data]);
+    put_frame(tx, codec, Tag::Message, &message_header(m, seq, ack_seq), Some(m));
 }
 
 /// A received message.
@@ -67,7 +67,7 @@ pub fn open_message(frame: Frame) -> Result<Received, ProtocolError> {
             compat_version: u16_at(37),
             front,
             middle,
-            data,
+            data: DataSegment::received(data, frame.data_crc),
         },
     })
 }

@@ -7,13 +7,14 @@
 //!          ├ objects: map of ghobject_t to its number
 //!          └ totals: op count, size and place of the largest write, fadvise flags
 //! ```
-//! Payloads are copied once when encoding, and not at all when decoding: decoded transactions refer to the frame that
-//! they came in. A store copies what it keeps for long.
+//! [`Transaction::to_segment`] does not copy large payloads, and decoding copies none: decoded transactions refer to the frame
+//! that they came in. A store copies what it keeps for long.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
-use types::GHObject;
+use types::{DataSegment, GHObject, KnownCrcs, features};
 
 use crate::{Coll, OBJECT_SIZE_MAX, Transaction, TxOp};
 
@@ -114,6 +115,11 @@ struct Writer<'a> {
     largest_off: u32,
     largest_off_in_data: u32,
     fadvise: u32,
+    /// Payloads from this size on are left out, …
+    left_out_min: usize,
+    /// … and listed with their places in the encoder.
+    left_out: Vec<(usize, &'a Bytes)>,
+    left_out_len: usize,
 }
 
 impl<'a> Writer<'a> {
@@ -161,9 +167,15 @@ impl<'a> Writer<'a> {
                 if len > self.largest_len {
                     self.largest_len = len;
                     self.largest_off = *off as u32;
-                    self.largest_off_in_data = (data.len() - data_start + 4) as u32;
+                    self.largest_off_in_data = (data.len() + self.left_out_len - data_start + 4) as u32;
                 }
-                data.put(payload);
+                data.u32(len);
+                if payload.len() < self.left_out_min {
+                    data.raw(payload);
+                } else {
+                    self.left_out.push((data.len(), payload));
+                    self.left_out_len += payload.len();
+                }
                 Op { off: *off, len: len.into(), ..self.on(OP_WRITE, *coll, oid) }
             }
             TxOp::Zero { coll, oid, off, len } => Op { off: *off, len: *len, ..self.on(OP_ZERO, *coll, oid) },
@@ -221,9 +233,31 @@ impl<'a> Writer<'a> {
 /// Enough for what a client's write encodes besides its data, so that the buffer need not grow after that was copied.
 const BESIDE_DATA: usize = 1024;
 
-impl Encode for Transaction {
-    fn encode(&self, e: &mut Encoder) {
-        e.reserve(BESIDE_DATA + self.data_len());
+impl Transaction {
+    /// The encoding, which shares the buffers of large payloads, and their checksums if `known` has them.
+    pub fn to_segment(&self, known: &KnownCrcs) -> DataSegment {
+        let mut e = Encoder::with_capacity(features::ALL, 0);
+        let left_out = self.encode_without(DataSegment::SHARED_MIN, &mut e);
+        let rest = e.finish();
+        if left_out.is_empty() {
+            return rest.into();
+        }
+        let (mut parts, mut done) = (Vec::new(), 0);
+        for (at, payload) in left_out {
+            parts.extend([rest.slice(done..at), payload.clone()]);
+            done = at;
+        }
+        parts.push(rest.slice(done..));
+        DataSegment::join(parts, known)
+    }
+
+    /// Encodes all but the payloads of at least `left_out_min` bytes, and returns these with the places where they belong.
+    fn encode_without(&self, left_out_min: usize, e: &mut Encoder) -> Vec<(usize, &Bytes)> {
+        let copied = self.ops.iter().map(|op| match op {
+            TxOp::Write { data, .. } if data.len() < left_out_min => data.len(),
+            _ => 0,
+        });
+        e.reserve(BESIDE_DATA + copied.sum::<usize>());
         let mut w = Writer {
             ops: Encoder::with_capacity(e.features(), self.ops.len() * OP_SIZE),
             colls: BTreeMap::new(),
@@ -232,24 +266,37 @@ impl Encode for Transaction {
             largest_off: 0,
             largest_off_in_data: 0,
             fadvise: 0,
+            left_out_min,
+            left_out: Vec::new(),
+            left_out_len: 0,
         };
-        e.versioned(9, 9, |e| {
-            e.with_length(|e| {
-                let start = e.len();
-                for tx in &self.ops {
-                    let op = w.op(tx, e, start);
-                    w.ops.put(&op);
-                }
-            });
-            e.blob(w.ops.as_slice());
-            e.put(&w.colls);
-            e.put(&w.oids);
-            e.u64(self.ops.len() as u64);
-            e.u32(w.largest_len);
-            e.u32(w.largest_off);
-            e.u32(w.largest_off_in_data);
-            e.u32(w.fadvise);
-        });
+        let end_length = |e: &mut Encoder, at: usize, left_out: usize| {
+            e.fill_u32(at, u32::try_from(e.len() + left_out - at - 4).expect("no transaction reaches 4 GiB"));
+        };
+        // The version, and the oldest reader.
+        e.raw(&[9, 9]);
+        let (frame_length, data_length, start) = (e.reserve_u32(), e.reserve_u32(), e.len());
+        for tx in &self.ops {
+            let op = w.op(tx, e, start);
+            w.ops.put(&op);
+        }
+        end_length(e, data_length, w.left_out_len);
+        e.blob(w.ops.as_slice());
+        e.put(&w.colls);
+        e.put(&w.oids);
+        e.u64(self.ops.len() as u64);
+        e.u32(w.largest_len);
+        e.u32(w.largest_off);
+        e.u32(w.largest_off_in_data);
+        e.u32(w.fadvise);
+        end_length(e, frame_length, w.left_out_len);
+        w.left_out
+    }
+}
+
+impl Encode for Transaction {
+    fn encode(&self, e: &mut Encoder) {
+        self.encode_without(usize::MAX, e);
     }
 }
 

@@ -55,7 +55,7 @@ fn client(addrs: &EntityAddrVec, nonce: u32, bytes: usize, stop: &AtomicBool, op
     let op = MessageFrame {
         kind: 9999,
         front: Bytes::from(vec![1; 256]),
-        data: vec![7; bytes].into(),
+        data: bytes::Bytes::from(vec![7; bytes]).into(),
         ..Default::default()
     };
     m.send(Duration::ZERO, conn, op.clone());

@@ -216,7 +216,7 @@ fn ranges_of_request(m: &MOSDOp) -> Vec<ObjectRange> {
 
 fn ranges_of_write(m: &MOSDRepOp) -> Vec<ObjectRange> {
     // The PG reports one that does not decode.
-    let txn: Transaction = denc::from_bytes(m.data.clone()).unwrap_or_default();
+    let txn: Transaction = denc::from_bytes(m.data.to_bytes()).unwrap_or_default();
     let range = |op: TxOp| {
         let (coll, oid, off, len) = match op {
             TxOp::Write { coll, oid, off, data, .. } => (coll, oid, off, data.len() as u64),
@@ -318,7 +318,7 @@ mod tests {
         let ops = vec![TxOp::Remove { coll: Coll::Meta, oid: object("cold").into() }];
         let data = denc::to_bytes(&Transaction { ops }, features::ALL);
         let send = |p: &mut Prefetching, conn, via| {
-            let msg = MOSDRepOp { data: data.clone(), ..MOSDRepOp::default() }.into();
+            let msg = MOSDRepOp { data: data.clone().into(), ..MOSDRepOp::default() }.into();
             p.admit(NOW, &Store, Input::Message { conn: ConnId(conn), via, msg }).is_some()
         };
         assert!(!write(&mut p, 1, "cold") && !send(&mut p, 1, Endpoint::Public));
@@ -336,7 +336,7 @@ mod tests {
         let (coll, oid) = (Coll::Meta, GHObject::from(object("cold")));
         let ops = vec![TxOp::Write { coll, oid: oid.clone(), off: 512, data: vec![1; 512].into(), fadvise: 0 }];
         let data = denc::to_bytes(&Transaction { ops }, features::ALL);
-        let missing = missing_for(&MOSDRepOp { data, ..MOSDRepOp::default() }.into(), &Store);
+        let missing = missing_for(&MOSDRepOp { data: data.into(), ..MOSDRepOp::default() }.into(), &Store);
         assert_eq!(missing, [ObjectRange { coll, oid, off: 512, len: 512, is_written: true }]);
     }
 }

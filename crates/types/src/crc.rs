@@ -14,6 +14,40 @@ pub fn crc32c(seed: u32, data: &[u8]) -> u32 {
     !(digest.finalize() as u32)
 }
 
+/// `crc32c(seed, data)`, from the length of `data` and its `crc32c(u32::MAX, data)`.
+///
+/// The checksum is linear: another seed changes it by the seeds' difference, shifted past the data. The crate can combine
+/// checksums too, but builds its tables at each call.
+pub(crate) fn crc32c_continued(seed: u32, crc: u32, len: usize) -> u32 {
+    let shifts = BYTE_SHIFTS.iter().enumerate().filter(|(bit, _)| (len as u64 >> bit) & 1 == 1);
+    crc ^ shifts.fold(!seed, |difference, (_, shift)| multiply(difference, *shift))
+}
+
+/// Polynomials are reflected: the highest bit is x⁰.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
+
+/// At index `i`, the factor that shifts a checksum by 2ⁱ bytes.
+const BYTE_SHIFTS: [u32; 64] = {
+    let mut shifts = [1 << (31 - 8); 64];
+    let mut i = 1;
+    while i < shifts.len() {
+        shifts[i] = multiply(shifts[i - 1], shifts[i - 1]);
+        i += 1;
+    }
+    shifts
+};
+
+/// The product modulo [`POLYNOMIAL`].
+const fn multiply(mut a: u32, mut b: u32) -> u32 {
+    let mut product = 0;
+    while a != 0 {
+        product ^= b * (a >> 31);
+        a <<= 1;
+        b = (b >> 1) ^ (POLYNOMIAL * (b & 1));
+    }
+    product
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -31,6 +65,16 @@ mod tests {
         let first = crc32c(u32::MAX, &data[..1]);
         for len in 1..data.len() {
             assert_eq!(crc32c(first, &data[1..len]), crc32c(u32::MAX, &data[..len]), "{len}");
+        }
+    }
+
+    #[test]
+    fn the_sum_for_any_seed_follows_from_that_for_all_ones() {
+        let data: Vec<u8> = (0..1u32 << 22).map(|i| (i % 251) as u8).collect();
+        for len in (0..300).chain([data.len() - 1, data.len()]) {
+            for seed in [0, 0x1234_5678, u32::MAX] {
+                assert_eq!(crc32c_continued(seed, crc32c(u32::MAX, &data[..len]), len), crc32c(seed, &data[..len]));
+            }
         }
     }
 }

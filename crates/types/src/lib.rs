@@ -12,6 +12,7 @@ pub mod command;
 pub mod conf;
 pub mod counters;
 mod crc;
+mod data_segment;
 pub mod dump;
 mod dumps;
 pub mod errno;
@@ -52,6 +53,7 @@ pub mod version;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};
 pub use crc::crc32c;
+pub use data_segment::{DataSegment, KnownCrcs};
 pub use dumps::pg_autoscale_mode_name;
 pub use error_chain::error_chain;
 pub use flags::{osd_state, osdmap_flag, pg_state};

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::DataSegment;
+
 /// `ceph_msg_header2` without its sequence numbers, and the message's three segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MessageFrame {
@@ -16,7 +18,7 @@ pub struct MessageFrame {
     pub data_off: u16,
     pub front: Bytes,
     pub middle: Bytes,
-    pub data: Bytes,
+    pub data: DataSegment,
 }
 
 impl MessageFrame {

@@ -146,7 +146,8 @@ pub fn authorize(
 /// Sends a frame from one side to the other in secure mode.
 pub fn send_frame(from: &mut auth::secure::Sealer, to: &mut auth::secure::Opener, segments: &[&[u8]]) {
     let mut frame = Vec::new();
-    from.put_frame(&[9; 32], segments, &mut frame);
+    let others: Vec<_> = segments[1..].chunks(1).collect();
+    from.put_frame(&[9; 32], segments[0], &others, &mut frame);
     let (head, rest) = frame.split_first_chunk().unwrap();
     let head = to.open_head(*head).unwrap();
     assert_eq!(head.preamble, [9; 32]);

@@ -83,7 +83,7 @@ fn truncated_messages_are_refused_or_read_within_bounds() {
             try_it(&what, MessageFrame { front: frame.front.slice(..len), ..frame.clone() });
         }
         for len in [0, frame.data.len() / 2, frame.data.len().saturating_sub(1)] {
-            try_it(&what, MessageFrame { data: frame.data.slice(..len), ..frame.clone() });
+            try_it(&what, MessageFrame { data: frame.data.to_bytes().slice(..len).into(), ..frame.clone() });
         }
     }
 }

@@ -36,7 +36,7 @@ fn parse_line(line: &str) -> (String, MessageFrame) {
         data_off: number(6),
         front: bytes(7),
         middle: bytes(8),
-        data: bytes(9),
+        data: bytes(9).into(),
     };
     (format!("{} of {} in {}", kind_name(wire.kind), f[1], f[0]), wire)
 }
@@ -142,7 +142,7 @@ fn whole_message(line: &str) -> Option<MessageFrame> {
         data_off: number("data_off"),
         front: part("front"),
         middle: part("middle"),
-        data: part("data"),
+        data: part("data").into(),
     };
     let sizes: u64 = frame["segs"].as_array()?.iter().skip(1).filter_map(serde_json::Value::as_u64).sum();
     (sizes as usize == wire.front.len() + wire.middle.len() + wire.data.len()).then_some(wire)

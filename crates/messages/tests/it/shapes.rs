@@ -101,7 +101,7 @@ fn messages_that_were_never_recorded_come_back_as_they_were() {
 fn payloads_are_shared_with_the_frame_both_ways() {
     let data = Bytes::from(vec![7; 4096]);
     let frame = Message::new(write("o", data.clone())).encode(features::ALL);
-    assert_eq!(frame.data.as_ptr(), data.as_ptr());
+    assert_eq!(frame.data.to_bytes().as_ptr(), data.as_ptr());
     let Ok(Message { body: Body::MOSDOp(request), .. }) = Message::decode(frame, features::ALL) else {
         panic!("what we write we read");
     };
@@ -109,7 +109,7 @@ fn payloads_are_shared_with_the_frame_both_ways() {
 
     let mut reply = MOSDOpReply::to(&request, 0, 9, osd_flag::ONDISK);
     reply.ops[0].outdata = data.clone();
-    assert_eq!(Message::new(reply).encode(features::ALL).data.as_ptr(), data.as_ptr());
+    assert_eq!(Message::new(reply).encode(features::ALL).data.to_bytes().as_ptr(), data.as_ptr());
 }
 
 #[test]
@@ -156,8 +156,13 @@ fn a_ping_is_padded_to_the_size_that_was_asked_for() {
 
 #[test]
 fn a_type_that_is_not_known_is_kept_as_it_came() {
-    let frame =
-        MessageFrame { kind: 9999, version: 4, front: "abc".into(), data: "d".into(), ..MessageFrame::default() };
+    let frame = MessageFrame {
+        kind: 9999,
+        version: 4,
+        front: "abc".into(),
+        data: Bytes::from("d").into(),
+        ..MessageFrame::default()
+    };
     let message = Message::decode(frame.clone(), features::ALL).expect("unknown is no error");
     assert_eq!((message.body.kind(), message.body.name()), (9999, "unknown message"));
     assert_eq!(message.encode(features::ALL), frame);

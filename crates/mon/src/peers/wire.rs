@@ -125,7 +125,7 @@ fn put_message(e: &mut Encoder, m: &Message) {
     e.u16(w.data_off);
     e.blob(&w.front);
     e.blob(&w.middle);
-    e.blob(&w.data);
+    e.blob(&w.data.to_bytes());
 }
 
 fn get_message(d: &mut Decoder) -> Result<Message, DecodeError> {
@@ -138,7 +138,7 @@ fn get_message(d: &mut Decoder) -> Result<Message, DecodeError> {
         data_off: d.u16()?,
         front: d.blob()?,
         middle: d.blob()?,
-        data: d.blob()?,
+        data: d.blob()?.into(),
     };
     let kind = wire.kind.into();
     Message::decode(wire, types::features::ALL)

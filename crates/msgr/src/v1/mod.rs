@@ -55,8 +55,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use denc::{Decoder, Encode, Encoder};
 use types::errno::EOPNOTSUPP;
 use types::{
-    AddrType, ENTITY_TYPE_CLIENT, ENTITY_TYPE_MON, ENTITY_TYPE_OSD, EntityAddr, EntityName, MessageFrame, UTime,
-    crc32c, features,
+    AddrType, DataSegment, ENTITY_TYPE_CLIENT, ENTITY_TYPE_MON, ENTITY_TYPE_OSD, EntityAddr, EntityName, MessageFrame,
+    UTime, crc32c, features,
 };
 
 use crate::connection::ConnEvent;
@@ -484,7 +484,7 @@ impl Connection {
         let mut footer = Footer {
             front_crc: crc32c(0, &m.front),
             middle_crc: crc32c(0, &m.middle),
-            data_crc: crc32c(0, &m.data),
+            data_crc: m.data.crc32c(0),
             signature: 0,
             flags: Footer::COMPLETE,
         };
@@ -494,7 +494,7 @@ impl Connection {
         }
         self.tx.put(&[tag::MESSAGE]);
         self.tx.put(&raw);
-        for segment in [&m.front, &m.middle, &m.data] {
+        for segment in [&m.front, &m.middle].into_iter().chain(m.data.parts()) {
             self.tx.put_bytes(segment);
         }
         let signs = self.signs();
@@ -597,7 +597,7 @@ impl Connection {
             data_off: h.data_off,
             front,
             middle,
-            data,
+            data: DataSegment::received(data, None),
         };
         // Clients acknowledge nothing in lossy sessions.
         self.events.push_back(ConnEvent::Message(Received { seq: h.seq, ack_seq: 0, message }));

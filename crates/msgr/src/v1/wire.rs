@@ -136,16 +136,16 @@ impl Header {
 
     /// The header of a message from `us`.
     pub fn of(m: &MessageFrame, seq: u64) -> Self {
-        let len = |segment: &bytes::Bytes| u32::try_from(segment.len()).expect("no segment reaches 4 GiB");
+        let len = |len: usize| u32::try_from(len).expect("no segment reaches 4 GiB");
         Self {
             seq,
             tid: m.tid,
             kind: m.kind,
             priority: m.priority,
             version: m.version,
-            front_len: len(&m.front),
-            middle_len: len(&m.middle),
-            data_len: len(&m.data),
+            front_len: len(m.front.len()),
+            middle_len: len(m.middle.len()),
+            data_len: len(m.data.len()),
             data_off: m.data_off,
             compat_version: m.compat_version,
             crc: 0,

@@ -8,7 +8,7 @@ const PAGE: usize = 4096;
 #[test]
 fn large_data_lies_in_its_page_where_the_sender_asks_for_it() {
     for (data_off, len) in [(0, 70_000), (4082, 300_000), (1, 5_000_000)] {
-        let data: Bytes = (0..len).map(|i: u32| i as u8).collect();
+        let data = (0..len).map(|i: u32| i as u8).collect::<Bytes>().into();
         let sent = MessageFrame { data_off, front: Bytes::from_static(b"front"), data, ..MessageFrame::default() };
         let mut tx = TxQueue::default();
         (1..=3).for_each(|seq| put_message(&mut tx, Codec::CrcRev1, &sent, seq, 0));
@@ -30,7 +30,7 @@ fn large_data_lies_in_its_page_where_the_sender_asks_for_it() {
             // Longer data arrives in several steps, wherever there is space.
             if len < 4 << 20 {
                 assert_eq!(
-                    received.message.data.as_ptr() as usize % PAGE,
+                    received.message.data.to_bytes().as_ptr() as usize % PAGE,
                     usize::from(data_off),
                     "{len} bytes, message {seq}"
                 );

@@ -1,7 +1,9 @@
 //! Frames that real Ceph sent: read, checked, written again to the same bytes.
 
 use bytes::Bytes;
-use msgr::{Codec, Control, Frame, FrameReader, Limits, Tag, TxQueue, open_message, put_frame, put_message};
+use msgr::{
+    Codec, Control, Frame, FrameReader, Limits, MessageFrame, Tag, TxQueue, open_message, put_frame, put_message,
+};
 
 const FRAMES: &str = include_str!("../../testdata/frames.txt");
 /// All that a real monitor sent on one connection: its banner, and frames with their checksums.
@@ -13,6 +15,10 @@ pub fn unhex(text: &str) -> Bytes {
         return Bytes::new();
     }
     (0..text.len()).step_by(2).map(|i| u8::from_str_radix(&text[i..i + 2], 16).expect("hex")).collect()
+}
+
+fn message_of(front: &Bytes, middle: &Bytes, data: &Bytes) -> MessageFrame {
+    MessageFrame { front: front.clone(), middle: middle.clone(), data: data.clone().into(), ..MessageFrame::default() }
 }
 
 fn read_back(tx: &mut TxQueue, codec: Codec) -> Frame {
@@ -31,9 +37,8 @@ fn recorded_control_frames_are_written_as_they_were_read() {
         let (tag, payload) = line.split_once(' ').expect("tag and payload");
         let payload = unhex(payload);
         for codec in [Codec::CrcRev0, Codec::CrcRev1] {
-            let empty = Bytes::new();
             let mut tx = TxQueue::default();
-            put_frame(&mut tx, codec, tag_of(tag.parse().unwrap()), &payload, [&empty, &empty, &empty]);
+            put_frame(&mut tx, codec, tag_of(tag.parse().unwrap()), &payload, None);
             let control = Control::open(read_back(&mut tx, codec)).expect(line);
             assert_eq!(control.payload(), payload, "{control:?}");
         }
@@ -76,10 +81,10 @@ fn recorded_messages_are_written_as_they_were_read() {
         let [header, front, middle, data] = &parts[..] else { panic!("{line}") };
         for codec in [Codec::CrcRev0, Codec::CrcRev1] {
             let mut tx = TxQueue::default();
-            put_frame(&mut tx, codec, Tag::Message, header, [front, middle, data]);
+            put_frame(&mut tx, codec, Tag::Message, header, Some(&message_of(front, middle, data)));
             let received = open_message(read_back(&mut tx, codec)).unwrap();
             let m = &received.message;
-            assert_eq!((&m.front, &m.middle, &m.data), (front, middle, data));
+            assert_eq!((&m.front, &m.middle, &m.data.to_bytes()), (front, middle, data));
             put_message(&mut tx, codec, m, received.seq, received.ack_seq);
             assert_eq!(read_back(&mut tx, codec).segments[0], header);
         }
@@ -100,8 +105,8 @@ fn the_stream_of_a_real_monitor_is_read_and_written_to_the_same_bytes() {
         reader.extend(&[*byte]);
         while let Some(frame) = reader.next_frame().expect("real frames are in order") {
             tags.push(frame.tag);
-            let [head, rest @ ..] = &frame.segments;
-            put_frame(&mut tx, Codec::CrcRev1, frame.tag, head, [&rest[0], &rest[1], &rest[2]]);
+            let [head, front, middle, data] = &frame.segments;
+            put_frame(&mut tx, Codec::CrcRev1, frame.tag, head, Some(&message_of(front, middle, data)));
         }
     }
     assert_eq!(tx.take_all(), stream.slice(banner..));

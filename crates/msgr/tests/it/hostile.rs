@@ -42,8 +42,7 @@ fn after_banner(rest: &[u8]) -> Vec<u8> {
 
 fn frame(tag: Tag, payload: &[u8]) -> Vec<u8> {
     let mut tx = TxQueue::default();
-    let e = Bytes::new();
-    put_frame(&mut tx, Codec::CrcRev1, tag, payload, [&e, &e, &e]);
+    put_frame(&mut tx, Codec::CrcRev1, tag, payload, None);
     tx.take_all().to_vec()
 }
 
@@ -104,8 +103,7 @@ fn a_peer_of_msgr_2_0_is_answered_in_its_own_frames() {
     tx.put(&BANNER[..10]);
     tx.put(&[0; 16]);
     for control in [&hello, &request] {
-        let e = Bytes::new();
-        put_frame(&mut tx, Codec::CrcRev0, control.tag(), &control.payload(), [&e, &e, &e]);
+        put_frame(&mut tx, Codec::CrcRev0, control.tag(), &control.payload(), None);
     }
     m.handle_bytes(Duration::ZERO, link, &tx.take_all());
     assert!(matches!(m.poll_event(), Some(Event::Auth { method: 1, .. })));
@@ -160,8 +158,8 @@ fn an_announced_length_reserves_no_more_than_a_few_mebibytes() {
 #[test]
 fn an_aborted_frame_is_skipped() {
     let mut tx = TxQueue::default();
-    let (e, data) = (Bytes::new(), Bytes::from(vec![0; 100]));
-    put_frame(&mut tx, Codec::CrcRev1, Tag::Message, &[1; 41], [&data, &e, &e]);
+    let message = msgr::MessageFrame { front: vec![0; 100].into(), ..Default::default() };
+    put_frame(&mut tx, Codec::CrcRev1, Tag::Message, &[1; 41], Some(&message));
     let mut aborted = tx.take_all().to_vec();
     let status = aborted.len() - 13;
     aborted[status] = 0x01;
@@ -204,9 +202,8 @@ fn damaged_frames_never_panic() {
             }
         }
         let mut tx = TxQueue::default();
-        let e = Bytes::new();
         let tag = if tag == 17 { Tag::Message } else { Tag::ClientIdent };
-        put_frame(&mut tx, Codec::CrcRev1, tag, &segment, [&e, &e, &e]);
+        put_frame(&mut tx, Codec::CrcRev1, tag, &segment, None);
         let mut reader = FrameReader::new(Limits::default());
         reader.extend(&tx.take_all());
         let frame: Frame = reader.next_frame().unwrap().unwrap();

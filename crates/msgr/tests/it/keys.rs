@@ -7,7 +7,7 @@ use auth::{
 };
 use bytes::Bytes;
 use msgr::{Credentials, MessageFrame};
-use types::{EntityName, UTime};
+use types::{DataSegment, EntityName, KnownCrcs, UTime};
 
 use crate::pair::{Pair, addr, lossless};
 
@@ -17,7 +17,8 @@ fn key(seed: u8) -> CryptoKey {
     CryptoKey::generate(KeyType::Aes, UTime::ZERO, &mut Random::new([seed; 32]))
 }
 
-fn send(pair: &mut Pair, tid: u64, data: Bytes) {
+fn send(pair: &mut Pair, tid: u64, data: impl Into<DataSegment>) {
+    let data = data.into();
     let conn = pair.sides[1].peer(pair.now, EntityName::mon(0), &addr(0));
     let message = MessageFrame { kind: 42, tid, front: Bytes::from_static(TEXT), data, ..Default::default() };
     pair.sides[1].send(pair.now, conn, message);
@@ -31,13 +32,25 @@ fn messages_arrive_in_both_modes_however_they_are_cut() {
             let mut pair = Pair::with_keys([&ours, &ours], mode);
             pair.chunk = chunk;
             for (tid, len) in (1..).zip([0, 1, 15, 16, 17, 70_000]) {
-                send(&mut pair, tid, vec![7; len].into());
+                send(&mut pair, tid, Bytes::from(vec![7; len]));
             }
             pair.run(Duration::from_secs(5));
             assert_eq!(pair.seen[0].tids, [1, 2, 3, 4, 5, 6], "mode {mode}, {chunk} bytes at a time");
             let is_readable = pair.seen[0].wire.windows(TEXT.len()).any(|bytes| bytes == TEXT);
             assert_eq!(is_readable, mode == MODE_CRC);
         }
+    }
+}
+
+#[test]
+fn data_in_several_buffers_arrives_as_one_in_both_modes() {
+    let ours = key(1);
+    let parts = [(1, 13), (2, 70_001), (3, 0), (4, 5)].map(|(byte, len)| Bytes::from(vec![byte; len]));
+    for mode in [MODE_CRC, MODE_SECURE] {
+        let mut pair = Pair::with_keys([&ours, &ours], mode);
+        send(&mut pair, 1, DataSegment::join(parts.clone(), &KnownCrcs::NONE));
+        pair.run(Duration::from_secs(5));
+        assert!(pair.seen[0].data == parts.concat(), "mode {mode}");
     }
 }
 

@@ -16,6 +16,8 @@ use types::{EntityAddr, EntityAddrVec, EntityName};
 #[derive(Debug, Default)]
 pub struct Seen {
     pub tids: Vec<u64>,
+    /// The data of the last message.
+    pub data: Bytes,
     pub connected: Vec<(ConnKey, bool)>,
     pub resets: Vec<ConnKey>,
     pub remote_resets: Vec<ConnKey>,
@@ -289,7 +291,10 @@ impl Pair {
     fn on_event(&mut self, side: usize, event: Event) {
         let seen = &mut self.seen[side];
         match event {
-            Event::Message { message, .. } => seen.tids.push(message.tid),
+            Event::Message { message, .. } => {
+                seen.tids.push(message.tid);
+                seen.data = message.data.to_bytes();
+            }
             Event::Connected { conn, incoming, peer } => {
                 assert_eq!(peer.name.num, 1 - side as i64);
                 seen.connected.push((conn, incoming));

@@ -146,13 +146,13 @@ fn secrets() -> Session {
 
 /// A message as a client writes it. `sign` gives its signature.
 fn message(m: &MessageFrame, seq: u64, with_signature: bool, sign: impl Fn(&MessageSums) -> u64) -> Vec<u8> {
-    let mut h = Vec::new();
+    let (mut h, data) = (Vec::new(), m.data.to_bytes());
     h.put_u64_le(seq);
     h.put_u64_le(m.tid);
     h.put_u16_le(m.kind);
     h.put_u16_le(m.priority);
     h.put_u16_le(m.version);
-    for segment in [&m.front, &m.middle, &m.data] {
+    for segment in [&m.front, &m.middle, &data] {
         h.put_u32_le(segment.len() as u32);
     }
     h.put_u16_le(m.data_off);
@@ -162,7 +162,7 @@ fn message(m: &MessageFrame, seq: u64, with_signature: bool, sign: impl Fn(&Mess
     h.put_u16_le(0);
     let header_crc = crc32c(0, &h);
     h.put_u32_le(header_crc);
-    let crcs = [crc32c(0, &m.front), crc32c(0, &m.middle), crc32c(0, &m.data)];
+    let crcs = [crc32c(0, &m.front), crc32c(0, &m.middle), crc32c(0, &data)];
     let [front_crc, middle_crc, data_crc] = crcs;
     let signature = sign(&MessageSums {
         header_crc,
@@ -174,7 +174,7 @@ fn message(m: &MessageFrame, seq: u64, with_signature: bool, sign: impl Fn(&Mess
         data_len: m.data.len() as u32,
         seq,
     });
-    let mut b = [&[7], &h[..], &m.front, &m.middle, &m.data].concat();
+    let mut b = [&[7], &h[..], &m.front, &m.middle, &data].concat();
     crcs.into_iter().for_each(|crc| b.put_u32_le(crc));
     if with_signature {
         b.put_u64_le(signature);
@@ -188,7 +188,7 @@ fn unsigned(m: &MessageFrame, seq: u64) -> Vec<u8> {
 }
 
 fn write_op() -> MessageFrame {
-    let (front, data) = (Bytes::from(vec![3; 200]), Bytes::from(vec![4; 5000]));
+    let (front, data) = (Bytes::from(vec![3; 200]), Bytes::from(vec![4; 5000]).into());
     MessageFrame { kind: 42, tid: 6, version: 8, compat_version: 3, priority: 63, front, data, ..Default::default() }
 }
 

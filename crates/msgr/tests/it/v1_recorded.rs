@@ -86,7 +86,7 @@ fn open(message: &Bytes) -> MessageFrame {
         compat_version: u16_at(46),
         front,
         middle,
-        data,
+        data: data.into(),
     }
 }
 

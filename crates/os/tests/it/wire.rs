@@ -5,7 +5,7 @@ use bytes::Bytes;
 use denc::{ByteStr, DecodeError, from_bytes, to_bytes};
 use os::{Coll, Transaction, TxOp};
 use sorted::SortedMap;
-use types::{GHObject, HObject, PgId, SNAP_HEAD, SpgId, features};
+use types::{DataSegment, GHObject, HObject, KnownCrcs, PgId, SNAP_HEAD, SpgId, features};
 
 fn object(name: &str) -> GHObject {
     HObject { pool: 1, hash: 0x1234_5678, snap: SNAP_HEAD, oid: name.into(), ..HObject::default() }.into()
@@ -143,4 +143,20 @@ fn an_object_beyond_the_largest_size_is_refused() {
     let txn = Transaction { ops: vec![TxOp::Truncate { coll: pg(), oid: object("a"), size: 1 << 32 }] };
     let got = from_bytes::<Transaction>(to_bytes(&txn, features::ALL));
     assert!(matches!(got, Err(DecodeError::Invalid { what: "Transaction::Op range", .. })));
+}
+
+#[test]
+fn a_segment_shares_large_payloads_and_has_the_bytes_of_the_plain_encoding() {
+    const LARGE: usize = DataSegment::SHARED_MIN;
+    for lens in [&[][..], &[100], &[LARGE], &[LARGE, 100, 2 * LARGE, LARGE - 1, LARGE]] {
+        let payloads: Vec<Bytes> = lens.iter().zip(1..).map(|(len, byte)| vec![byte; *len].into()).collect();
+        let write = |data: &Bytes| TxOp::Write { coll: pg(), oid: object("a"), off: 7, data: data.clone(), fadvise: 0 };
+        let attrs = TxOp::SetAttrs { coll: pg(), oid: object("a"), attrs: map(&[("_", "info")]) };
+        let txn = Transaction { ops: payloads.iter().map(write).chain([attrs]).collect() };
+        let segment = txn.to_segment(&KnownCrcs::NONE);
+        assert!(segment.to_bytes() == to_bytes(&txn, features::ALL), "{lens:?}");
+        for payload in &payloads {
+            assert_eq!(segment.parts().any(|part| part.as_ptr() == payload.as_ptr()), payload.len() >= LARGE);
+        }
+    }
 }

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use os::TxOp;
 use types::errno::{EEXIST, EFBIG, EINVAL, ENOENT};
 use types::pool::flag;
-use types::{SnapId, crc32c, object_flag, op, op_flag};
+use types::{SnapId, object_flag, op, op_flag};
 
 use super::exec::{Exec, Step, decoded, kib};
 use crate::watch::Effect;
@@ -83,11 +83,11 @@ impl Exec<'_, '_> {
 
     /// Updates the data digest if the write replaces or extends all data, otherwise clears it.
     fn digest_write(&mut self, offset: u64, data: &Bytes) {
-        let oi = &mut self.obs.oi;
+        let (oi, known) = (&mut self.obs.oi, &self.msg.known_crcs);
         if offset == 0 && data.len() as u64 >= oi.size {
-            oi.set_data_digest(crc32c(u32::MAX, data));
+            oi.set_data_digest(known.crc32c(u32::MAX, data));
         } else if offset == oi.size && oi.test_flag(object_flag::DATA_DIGEST) {
-            oi.set_data_digest(crc32c(oi.data_digest, data));
+            oi.set_data_digest(known.crc32c(oi.data_digest, data));
         } else {
             oi.clear_data_digest();
         }
@@ -101,7 +101,7 @@ impl Exec<'_, '_> {
         if len < size {
             self.push(TxOp::Truncate { coll: self.coll(), oid: self.goid.clone(), size: len });
         }
-        self.obs.oi.set_data_digest(crc32c(u32::MAX, &data));
+        self.obs.oi.set_data_digest(self.msg.known_crcs.crc32c(u32::MAX, &data));
         if len > 0 {
             let fadvise = self.fadvise(flags);
             self.push(TxOp::Write { coll: self.coll(), oid: self.goid.clone(), off: 0, data, fadvise });

@@ -10,12 +10,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use denc::{Encoder, to_bytes};
+use denc::Encoder;
 use messages::{MOSDOpReply, MOSDRepOp, MOSDRepOpReply};
 use node::{Level, Token};
 use os::{Coll, Transaction, TxOp};
 use types::{
-    EVersion, Epoch, GHObject, HObject, LogEntry, OsdId, OsdReqId, PgShard, SnapId, features, op_flag, osd_flag,
+    DataSegment, EVersion, Epoch, GHObject, HObject, KnownCrcs, LogEntry, OsdId, OsdReqId, PgShard, SnapId, features,
+    op_flag, osd_flag,
 };
 
 use crate::client::ClientOp;
@@ -55,16 +56,16 @@ struct Sent {
     /// The object did not exist before.
     creates: bool,
     entries: Bytes,
-    data: Bytes,
+    data: DataSegment,
 }
 
 impl Sent {
     /// The changes for a member that may have an older object of this name: with its session, it can lose the request to
     /// remove that.
-    fn after_removal(&self, coll: Coll) -> Bytes {
-        let mut txn: Transaction = denc::from_bytes(self.data.clone()).expect("we encoded it");
+    fn after_removal(&self, coll: Coll) -> DataSegment {
+        let mut txn: Transaction = denc::from_bytes(self.data.to_bytes()).expect("we encoded it");
         txn.ops.insert(0, TxOp::Remove { coll, oid: self.poid.clone().into() });
-        to_bytes(&txn, features::ALL)
+        txn.to_segment(&KnownCrcs::NONE)
     }
 }
 
@@ -160,7 +161,7 @@ impl PgCopy {
 
     /// Decodes a write. It must neither touch another collection nor break the order of the log.
     fn decode_repop(&self, m: &MOSDRepOp) -> Result<(Transaction, Vec<LogEntry>), String> {
-        let mut txn: Transaction = denc::from_bytes(m.data.clone()).map_err(|e| e.to_string())?;
+        let mut txn: Transaction = denc::from_bytes(m.data.to_bytes()).map_err(|e| e.to_string())?;
         for op in &mut txn.ops {
             // Most clients read from the primary, so this copy need not stay in memory.
             if let TxOp::Write { fadvise, .. } = op {
@@ -208,7 +209,8 @@ impl Primary {
         let last = ws.log.last().expect("every write leaves an entry in the log");
         let (version, poid) = (last.version, last.soid.clone());
         let creates = last.is_update() && last.prior_version.is_zero();
-        let (entries, data) = (encode_entries(&ws.log), to_bytes(&ws.txn, features::ALL));
+        let known = op.as_ref().map_or(&KnownCrcs::NONE, |op| &op.msg.known_crcs);
+        let (entries, data) = (encode_entries(&ws.log), ws.txn.to_segment(known));
         let encoded = EncodedEntry::only_one(&ws.log, &entries);
         if let Some(op) = &mut op {
             // Snapshots make a small write large: it carries the snapset, and a new clone is indexed for each of its own.
@@ -259,7 +261,7 @@ impl Primary {
             data: match self.is_backfilled_at(osd, &sent.poid) {
                 true if sent.creates && self.backfill.may_still_have(osd, &sent.poid) => sent.after_removal(pg.coll()),
                 true => sent.data.clone(),
-                false => to_bytes(&Transaction::new(), features::ALL),
+                false => Transaction::new().to_segment(&KnownCrcs::NONE),
             },
             ..MOSDRepOp::default()
         };

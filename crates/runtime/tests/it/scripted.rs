@@ -156,13 +156,13 @@ fn let_in() -> AuthReply {
 
 /// A message of an unknown type.
 pub fn message(tid: u64, data: Bytes) -> Message {
-    let wire = MessageFrame { kind: 9999, tid, priority: 127, data, ..Default::default() };
+    let wire = MessageFrame { kind: 9999, tid, priority: 127, data: data.into(), ..Default::default() };
     Message { tid, priority: 127, body: Body::Unknown(Box::new(wire)) }
 }
 
 pub fn data_of(m: &Message) -> Bytes {
     match &m.body {
-        Body::Unknown(wire) => wire.data.clone(),
+        Body::Unknown(wire) => wire.data.to_bytes(),
         other => panic!("{other:?}"),
     }
 }

@@ -32,7 +32,7 @@ fn exchanges(gz: &[u8]) -> Vec<Exchange> {
             version,
             compat_version: 2,
             front: hex(front),
-            data: hex(data),
+            data: hex(data).into(),
             ..MessageFrame::default()
         };
         Message::decode(wire, types::features::ALL).expect("a message of Ceph").body
