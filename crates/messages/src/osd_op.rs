@@ -99,7 +99,10 @@ impl MOSDOp {
         self.snap_seq = d.u64()?;
         self.snaps = d.get()?;
         self.ops = OsdOp::split_data(heads, data.to_bytes())?;
-        self.known_crcs = data.known_crcs();
+        // Otherwise they are of no use, and could keep bytes alive that `memory_needed` does not count.
+        if self.ops.iter().any(|op| op.indata.len() == data.len()) {
+            self.known_crcs = data.known_crcs();
+        }
         Ok(())
     }
 
@@ -228,7 +231,7 @@ pub struct OpResult {
     pub op: OsdOp,
     /// 0, a negative errno, or the op's return value.
     pub rval: i32,
-    pub outdata: Bytes,
+    pub outdata: DataSegment,
 }
 
 /// `MOSDOpReply`.
@@ -310,13 +313,13 @@ impl MOSDOpReply {
         self.bad_replay_version = version;
     }
 
-    /// The concatenated data of the results. That of a single one is shared, not copied.
-    fn join_outdata(&self) -> Bytes {
+    /// The concatenated data of the results. That of a single one, and large data, is shared, not copied.
+    fn join_outdata(&self) -> DataSegment {
         let mut with_data = self.ops.iter().filter(|o| !o.outdata.is_empty());
         match (with_data.next(), with_data.next()) {
-            (None, _) => Bytes::new(),
+            (None, _) => DataSegment::default(),
             (Some(only), None) => only.outdata.clone(),
-            _ => self.ops.iter().map(|o| &o.outdata[..]).collect::<Vec<_>>().concat().into(),
+            _ => DataSegment::concat(&self.ops.iter().flat_map(|o| o.outdata.parts().cloned()).collect::<Vec<_>>()),
         }
     }
 }
@@ -344,7 +347,7 @@ impl Payload for MOSDOpReply {
         e.u64(self.user_version);
         e.put(&self.redirect);
         e.put(&Trace::default());
-        frame.data = self.join_outdata().into();
+        frame.data = self.join_outdata();
     }
 
     fn decode_payload(d: &mut Decoder, frame: &MessageFrame) -> Result<Self, DecodeError> {
@@ -357,7 +360,7 @@ impl Payload for MOSDOpReply {
         let mut data = Decoder::new(frame.data.to_bytes());
         let result_of = |(op, len): (OsdOp, u32)| {
             let rval = d.i32()?;
-            Ok(OpResult { op, rval, outdata: data.take(len as usize)? })
+            Ok(OpResult { op, rval, outdata: data.take(len as usize)?.into() })
         };
         let ops = heads.into_iter().map(result_of).collect::<Result<_, DecodeError>>()?;
         let (replay_version, user_version, redirect) = (d.get()?, d.u64()?, d.get()?);

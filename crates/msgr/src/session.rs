@@ -116,6 +116,9 @@ impl SendQueue {
     }
 
     /// The next message to send, with its number. A lossy session does not keep it.
+    ///
+    /// # Panics
+    /// If data that is sent again has changed in memory. The peer would reject it every time, and all behind it would wait.
     pub fn next(&mut self, lossy: bool) -> Option<(u64, Cow<'_, MessageFrame>)> {
         if lossy {
             debug_assert_eq!(self.on_link, 0);
@@ -124,6 +127,8 @@ impl SendQueue {
             return Some((self.acked, Cow::Owned(message)));
         }
         let message = self.messages.get(self.on_link)?;
+        let is_resent = self.on_link < self.sent;
+        assert!(!is_resent || message.data.is_intact(), "data has changed in memory: test this host's RAM");
         self.on_link += 1;
         self.sent = self.sent.max(self.on_link);
         Some((self.acked + self.on_link as u64, Cow::Borrowed(message)))
@@ -287,5 +292,16 @@ mod tests {
         q.next(false);
         q.ack(u64::MAX);
         assert_eq!(q.next(false), Some((2, m(2))));
+    }
+
+    #[test]
+    #[should_panic(expected = "changed in memory")]
+    fn data_that_no_longer_matches_its_checksum_is_not_sent_again() {
+        let data = types::DataSegment::received(vec![0; 1 << 20].into(), Some(1));
+        let mut q = SendQueue::default();
+        q.push(MessageFrame { data, ..Default::default() });
+        q.next(false);
+        q.rewind();
+        q.next(false);
     }
 }

@@ -773,7 +773,7 @@ impl PgCopy {
         if op.access.returnvec {
             for (result, recorded) in reply.ops.iter_mut().zip(recorded.op_returns) {
                 result.rval = recorded.rval;
-                result.outdata = recorded.data.into();
+                result.outdata = bytes::Bytes::from(recorded.data).into();
             }
         }
         self.reply(env, op, reply);

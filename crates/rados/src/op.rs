@@ -44,7 +44,7 @@ impl OpReply {
 
     /// The output of the `n`th op.
     pub fn data(&self, n: usize) -> Bytes {
-        self.ops.get(n).map(|o| o.outdata.clone()).unwrap_or_default()
+        self.ops.get(n).map(|o| o.outdata.to_bytes()).unwrap_or_default()
     }
 
     /// # Errors

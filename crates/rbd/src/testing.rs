@@ -355,7 +355,7 @@ impl Inner {
 }
 
 fn messages_result(o: &OsdOp, outdata: Bytes) -> rados::OpResult {
-    rados::OpResult { op: o.clone(), rval: 0, outdata }
+    rados::OpResult { op: o.clone(), rval: 0, outdata: outdata.into() }
 }
 
 impl Client {

@@ -91,7 +91,7 @@ impl SickDisk {
         }
         for (request, n) in self.reads {
             match c.reply(request) {
-                Some(Reply::Op(reply)) if reply.result >= 0 && reply.ops[0].outdata == old_data(n) => {}
+                Some(Reply::Op(reply)) if reply.result >= 0 && reply.ops[0].outdata.to_bytes() == old_data(n) => {}
                 other => panic!("a read of {OLD_PREFIX}{n} ended with {other:?}"),
             }
         }

@@ -1,7 +1,7 @@
 //! The data segment of a message.
 //!
 //! The payload of a large write arrives in one message, gives its object's digest, and leaves in one message for each replica.
-//! The types here let all of these share its buffer and its checksum.
+//! The types here let all of these share its buffer and its checksum. Replies share the buffers of large reads in the same way.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -60,6 +60,14 @@ impl DataSegment {
         Self(Buffers::Shared(parts.into_iter().map(part).collect()))
     }
 
+    /// One part after the other. They are copied if they are small on average.
+    pub fn concat(parts: &[Bytes]) -> Self {
+        if parts.iter().map(Bytes::len).sum::<usize>() <= parts.len() * Self::SHARED_MIN / 2 {
+            return Bytes::from(parts.concat()).into();
+        }
+        Self::join(parts.iter().cloned(), &KnownCrcs::NONE)
+    }
+
     pub fn parts(&self) -> impl Iterator<Item = &Bytes> {
         let (plain, shared) = match &self.0 {
             Buffers::Plain(bytes) => (Some(bytes), &[][..]),
@@ -76,6 +84,10 @@ impl DataSegment {
         self.len() == 0
     }
 
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
     /// The bytes in one buffer. Those of a segment that has arrived are not copied.
     pub fn to_bytes(&self) -> Bytes {
         match &self.0 {
@@ -90,6 +102,12 @@ impl DataSegment {
             Buffers::Plain(bytes) => crc32c(seed, bytes),
             Buffers::Shared(parts) => parts.iter().fold(seed, |crc, part| part.crc32c(crc)),
         }
+    }
+
+    /// Whether the checksums that it remembers still match its bytes. Only faulty memory changes them.
+    pub fn is_intact(&self) -> bool {
+        let Buffers::Shared(parts) = &self.0 else { return true };
+        parts.iter().all(|part| part.crc.get().is_none_or(|crc| *crc == crc32c(u32::MAX, &part.bytes)))
     }
 
     pub fn known_crcs(&self) -> KnownCrcs {
@@ -183,6 +201,14 @@ mod tests {
         assert_eq!(DataSegment::join([data.clone()], &known).crc32c(u32::MAX), 1);
         for other in [large(), data.slice(1..), data.slice(..data.len() - 1)] {
             assert_eq!(known.crc32c(u32::MAX, &other), crc32c(u32::MAX, &other));
+        }
+    }
+
+    #[test]
+    fn small_parts_are_copied_and_large_ones_shared() {
+        for (parts, buffers) in [(vec!["a".into(), "b".into()], 1), (vec!["a".into(), large()], 2)] {
+            let all = DataSegment::concat(&parts);
+            assert_eq!((all.parts().count(), all.to_bytes()), (buffers, Bytes::from(parts.concat())));
         }
     }
 }

@@ -108,7 +108,7 @@ fn payloads_are_shared_with_the_frame_both_ways() {
     assert_eq!(request.ops[0].indata.as_ptr(), data.as_ptr());
 
     let mut reply = MOSDOpReply::to(&request, 0, 9, osd_flag::ONDISK);
-    reply.ops[0].outdata = data.clone();
+    reply.ops[0].outdata = data.clone().into();
     assert_eq!(Message::new(reply).encode(features::ALL).data.to_bytes().as_ptr(), data.as_ptr());
 }
 

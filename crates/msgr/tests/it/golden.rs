@@ -4,6 +4,7 @@ use bytes::Bytes;
 use msgr::{
     Codec, Control, Frame, FrameReader, Limits, MessageFrame, Tag, TxQueue, open_message, put_frame, put_message,
 };
+use types::{DataSegment, KnownCrcs};
 
 const FRAMES: &str = include_str!("../../testdata/frames.txt");
 /// All that a real monitor sent on one connection: its banner, and frames with their checksums.
@@ -112,4 +113,17 @@ fn the_stream_of_a_real_monitor_is_read_and_written_to_the_same_bytes() {
     assert_eq!(tx.take_all(), stream.slice(banner..));
     assert_eq!(tags[..4], [Tag::Hello, Tag::AuthDone, Tag::AuthSignature, Tag::ServerIdent]);
     assert!(tags.contains(&Tag::Message));
+}
+
+#[test]
+fn data_in_several_buffers_is_read_back_as_one_with_its_checksum() {
+    let data = DataSegment::join([vec![1; 13].into(), vec![2; 70_001].into()], &KnownCrcs::NONE);
+    let sent = MessageFrame { data, ..MessageFrame::default() };
+    for codec in [Codec::CrcRev0, Codec::CrcRev1] {
+        let mut tx = TxQueue::default();
+        put_message(&mut tx, codec, &sent, 1, 0);
+        let frame = read_back(&mut tx, codec);
+        assert_eq!(frame.data_crc, Some(types::crc32c(u32::MAX, &sent.data.to_bytes())));
+        assert!(open_message(frame).unwrap().message == sent);
+    }
 }

@@ -8,7 +8,9 @@ use denc::{Encode, Encoder};
 use msgr::v1::V1Error;
 use msgr::{AuthVerdict, Config, ConnKey, Event, LinkError, LinkKey, MessageFrame, Messenger, Policies, ProtocolError};
 use types::options::{Config as Options, Source};
-use types::{AddrType, ENTITY_TYPE_CLIENT, EntityAddr, EntityAddrVec, EntityName, crc32c, features};
+use types::{
+    AddrType, DataSegment, ENTITY_TYPE_CLIENT, EntityAddr, EntityAddrVec, EntityName, KnownCrcs, crc32c, features,
+};
 
 const NOW: Duration = Duration::from_secs(1);
 const BANNER: &[u8] = b"ceph v027";
@@ -341,6 +343,17 @@ fn a_message_is_delivered_once_and_when_it_is_complete() {
     *withdrawn.last_mut().unwrap() = 0;
     assert!(s.receive(&withdrawn).is_empty());
     assert_eq!(s.receive(&unsigned(&write_op(), 2)).len(), 1);
+}
+
+#[test]
+fn data_in_several_buffers_is_sent_like_data_in_one() {
+    let joined = DataSegment::join([vec![1; 13].into(), vec![2; 70_001].into()], &KnownCrcs::NONE);
+    let [whole, parts] = [joined.to_bytes().into(), joined].map(|data| {
+        let (mut s, conn) = osd_with_client(features::ALL & !features::RECONNECT_SEQ, None);
+        s.messenger.send(NOW, conn, MessageFrame { data, ..write_op() });
+        s.sent()
+    });
+    assert!(whole.len() > 70_014 && whole == parts);
 }
 
 #[test]

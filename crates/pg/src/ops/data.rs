@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use denc::Encoder;
 use messages::OpResult;
-use types::crc32c;
 use types::errno::{EINVAL, ENOENT, MAX_ERRNO};
 use types::osd_op::{OpArgs, checksum_type};
+use types::{DataSegment, crc32c};
 
 use super::exec::{Exec, Step, Stop, kib};
 use super::xxhash::{xxh32, xxh64};
@@ -132,16 +132,18 @@ impl Exec<'_, '_> {
     ) -> Step<i32> {
         let size = self.size_seen(offset, length, truncate_size, truncate_seq);
         let extents = self.extents(offset, length.min(size.saturating_sub(offset)))?;
-        let mut pieces = Vec::with_capacity(extents.len());
+        // The first is set below, to the list of extents and the length of the others.
+        let mut pieces = Vec::with_capacity(1 + extents.len());
+        pieces.push(Bytes::new());
         for (off, len) in &extents {
             pieces.push(self.bytes(*off, *len)?.unwrap_or_default());
         }
         let total: usize = pieces.iter().map(Bytes::len).sum();
-        let mut e = Encoder::with_capacity(0, total + 8 + 16 * extents.len());
+        let mut e = Encoder::with_capacity(0, 8 + 16 * extents.len());
         e.put(&extents);
         e.u32(total as u32);
-        pieces.iter().for_each(|p| e.raw(p));
-        out.outdata = e.finish();
+        pieces[0] = e.finish();
+        out.outdata = DataSegment::concat(&pieces);
         if let OpArgs::Extent { length, .. } = &mut out.op.args {
             *length = total as u64;
         }
@@ -240,7 +242,7 @@ impl Exec<'_, '_> {
                 _ => e.u32(crc32c(init as u32, piece)),
             }
         }
-        out.outdata = e.finish();
+        out.outdata = e.finish().into();
         Ok(())
     }
 }

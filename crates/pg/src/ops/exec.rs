@@ -212,14 +212,14 @@ impl<'a, 'e> Exec<'a, 'e> {
         match (osd_op.op, without_old_truncate(osd_op.args)) {
             (op::READ | op::SYNC_READ, OpArgs::Extent { offset, length, truncate_size, truncate_seq }) => {
                 let (data, args) = self.read_op(offset, length, truncate_size, truncate_seq)?;
-                (out.outdata, out.op.args) = (data, args);
+                (out.outdata, out.op.args) = (data.into(), args);
                 Ok(Some(0))
             }
             (op::SPARSE_READ, OpArgs::Extent { offset, length, truncate_size, truncate_seq }) => {
                 self.sparse_read(offset, length, truncate_size, truncate_seq, out).map(Some)
             }
             (op::MAPEXT, OpArgs::Extent { offset, length, .. }) => {
-                out.outdata = self.map_extents(offset, length)?;
+                out.outdata = self.map_extents(offset, length)?.into();
                 Ok(None)
             }
             (op::CMPEXT, OpArgs::Extent { offset, length, truncate_size, truncate_seq }) => {
@@ -230,11 +230,11 @@ impl<'a, 'e> Exec<'a, 'e> {
             }
             (op::CALL, _) => self.call(osd_op, out).map(Some),
             (op::STAT, _) => {
-                out.outdata = self.stat()?;
+                out.outdata = self.stat()?.into();
                 Ok(None)
             }
             (op::ISDIRTY, _) => {
-                out.outdata = Bytes::copy_from_slice(&[u8::from(self.obs.oi.test_flag(object_flag::DIRTY))]);
+                out.outdata = Bytes::copy_from_slice(&[u8::from(self.obs.oi.test_flag(object_flag::DIRTY))]).into();
                 self.stats.num_rd += 1;
                 Ok(Some(0))
             }
@@ -252,15 +252,15 @@ impl<'a, 'e> Exec<'a, 'e> {
             }
             (op::ASSERT_VER, OpArgs::AssertVer { ver, .. }) => self.assert_version(ver).map(|()| None),
             (op::LIST_WATCHERS, _) => {
-                out.outdata = self.list_watchers();
+                out.outdata = self.list_watchers().into();
                 Ok(Some(0))
             }
             (op::LIST_SNAPS, _) => {
-                out.outdata = self.list_snaps()?;
+                out.outdata = self.list_snaps()?.into();
                 Ok(Some(0))
             }
             (op::NOTIFY, OpArgs::Notify { cookie }) => {
-                out.outdata = self.notify(cookie, input);
+                out.outdata = self.notify(cookie, input).into();
                 Ok(None)
             }
             (op::NOTIFY_ACK, OpArgs::Notify { cookie }) => {
@@ -270,42 +270,42 @@ impl<'a, 'e> Exec<'a, 'e> {
             (op::WATCH, OpArgs::Watch { cookie, op, timeout, .. }) => self.watch(cookie, op, timeout).map(|()| Some(0)),
             (op::GETXATTR, OpArgs::Xattr { name_len, .. }) => {
                 let (name, _) = split_name(input, name_len)?;
-                out.outdata = self.xattr(name)?;
+                out.outdata = self.xattr(name)?.into();
                 if let OpArgs::Xattr { value_len, .. } = &mut out.op.args {
                     *value_len = out.outdata.len() as u32;
                 }
                 Ok(Some(0))
             }
             (op::GETXATTRS, _) => {
-                out.outdata = self.xattrs_op()?;
+                out.outdata = self.xattrs_op()?.into();
                 Ok(Some(0))
             }
             (op::CMPXATTR, OpArgs::Xattr { name_len, value_len, cmp_op, cmp_mode }) => {
                 self.compare_xattr(input, name_len, value_len, cmp_op, cmp_mode).map(Some)
             }
             (op::OMAPGETKEYS, _) => {
-                out.outdata = self.omap_keys_op(input)?;
+                out.outdata = self.omap_keys_op(input)?.into();
                 Ok(None)
             }
             (op::OMAPGETVALS, _) => {
-                out.outdata = self.omap_values_op(input)?;
+                out.outdata = self.omap_values_op(input)?.into();
                 Ok(None)
             }
             (op::OMAPGETHEADER, _) => {
-                out.outdata = self.omap_header()?;
+                out.outdata = self.omap_header()?.into();
                 Ok(None)
             }
             (op::OMAPGETVALSBYKEYS, _) => {
-                out.outdata = self.omap_values_by_keys_op(input)?;
+                out.outdata = self.omap_values_by_keys_op(input)?.into();
                 Ok(None)
             }
             (op::OMAP_CMP, _) => self.omap_compare(input).map(|()| None),
             (op::COPY_GET, _) => {
-                out.outdata = self.copy_get(input)?;
+                out.outdata = self.copy_get(input)?.into();
                 Ok(Some(0))
             }
             (op::TMAPGET, _) => {
-                out.outdata = self.tmap_get()?;
+                out.outdata = self.tmap_get()?.into();
                 Ok(Some(0))
             }
             (op::ZERO, OpArgs::Extent { offset, length, .. }) => self.zero(offset, length, &mut out.op.op),
@@ -392,7 +392,7 @@ impl<'a, 'e> Exec<'a, 'e> {
         self.user_modify |= call.method.flags.writes();
         let mut e = Encoder::new(self.env.peer.features);
         let result = super::call::run(self, call, &mut e);
-        out.outdata = e.finish();
+        out.outdata = e.finish().into();
         result
     }
 }

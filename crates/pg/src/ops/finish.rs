@@ -2,6 +2,7 @@
 //!
 //! Ceph: `PrimaryLogPG::execute_ctx`, `prepare_transaction`, `finish_ctx`, `record_write_error`.
 
+use bytes::Bytes;
 use cls::Errno;
 use denc::{Encoder, to_bytes};
 use messages::{MOSDOp, MOSDOpReply, OpResult};
@@ -99,8 +100,12 @@ impl Exec<'_, '_> {
     }
 
     /// The data of an op's result that the log may keep.
-    fn kept<'r>(&self, result: &'r OpResult) -> &'r [u8] {
-        if result.outdata.len() <= self.env.cfg.max_write_op_reply_len { &result.outdata } else { &[] }
+    fn kept(&self, result: &OpResult) -> Bytes {
+        if result.outdata.len() <= self.env.cfg.max_write_op_reply_len {
+            result.outdata.to_bytes()
+        } else {
+            Bytes::new()
+        }
     }
 
     /// Of how many ops the log may keep the results.

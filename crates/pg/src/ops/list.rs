@@ -22,7 +22,7 @@ pub(super) fn run_pg_ops(env: &mut OpEnv, msg: &MOSDOp) -> Executed {
         match run_op(env, msg, op) {
             Ok((result, outdata)) => {
                 reply.result = result;
-                out.outdata = outdata;
+                out.outdata = outdata.into();
             }
             Err(Failure::Errno(errno)) => {
                 reply.result = -errno;

@@ -104,7 +104,7 @@ impl Fetch {
             let is_replaced = -reply.result == EINVAL && self.state.is_some();
             return if is_replaced { self.start_again() } else { Err(-reply.result) };
         }
-        let raw = reply.ops.last().ok_or(EIO)?.outdata.clone();
+        let raw = reply.ops.last().ok_or(EIO)?.outdata.to_bytes();
         self.bytes += raw.len() as u64;
         if self.bytes > REQUEST_BYTES_MAX {
             return Err(EMSGSIZE);

@@ -69,7 +69,7 @@ pub(super) fn reply_not_found(env: &OpEnv, msg: &MOSDOp) -> Executed {
     let mut reply = MOSDOpReply::to(msg, -ENOENT, env.epoch, osd_flag::ACK | osd_flag::ONDISK);
     if let Some(first) = reply.ops.first_mut() {
         first.rval = -ENOENT;
-        first.outdata = to_bytes(&Piece { size: u64::MAX, ..Piece::default() }, types::features::ALL);
+        first.outdata = to_bytes(&Piece { size: u64::MAX, ..Piece::default() }, types::features::ALL).into();
     }
     Executed::Reply { reply: Box::new(reply), effects: None, read: Volume::default() }
 }

@@ -125,7 +125,10 @@ fn each_read_of_a_vector_has_its_own_result() {
     let mut r = Rig::new();
     assert_eq!(r.run("o", vec![write_full("0123456789")]), 0);
     let reply = r.reply("o", vec![plain(op::STAT), read(2, 4), read(8, 20)]).expect("a reply");
-    assert_eq!((reply.result, &reply.ops[1].outdata[..], &reply.ops[2].outdata[..]), (0, &b"2345"[..], &b"89"[..]));
+    assert_eq!(
+        (reply.result, &reply.ops[1].outdata.to_bytes()[..], &reply.ops[2].outdata.to_bytes()[..]),
+        (0, &b"2345"[..], &b"89"[..])
+    );
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn reads_in_a_vector_see_the_data_before_it_but_the_size_after() {
     assert_eq!(r.run("o", vec![write_full("old")]), 0);
     r.msg.flags = osd_flag::RETURNVEC;
     let reply = r.reply("o", vec![append("new"), plain(op::STAT), read(0, 2)]).expect("a reply");
-    assert_eq!((reply.ops[1].outdata[0], &reply.ops[2].outdata[..]), (6, &b"ol"[..]));
+    assert_eq!((reply.ops[1].outdata.to_bytes()[0], &reply.ops[2].outdata.to_bytes()[..]), (6, &b"ol"[..]));
     // A resend gets the same reply.
     assert_eq!(r.log.last().expect("logged").rare().op_returns[2].data, b"ol");
 }
@@ -147,7 +150,7 @@ fn writes_return_data_only_with_returnvec() {
     assert_eq!((reply.result, reply.ops[0].outdata.len()), (0, 0));
     r.msg.flags = osd_flag::RETURNVEC;
     let reply = r.reply("o", vec![call(b"")]).expect("a reply");
-    assert_eq!((reply.result, &reply.ops[0].outdata[..]), (42, &b"you might see this"[..]));
+    assert_eq!((reply.result, &reply.ops[0].outdata.to_bytes()[..]), (42, &b"you might see this"[..]));
     let reply = r.reply("o", vec![OsdOp::call("hello", "write_too_much_return_data", b"")]).expect("a reply");
     assert_eq!((reply.result, reply.ops[0].rval), (-EOVERFLOW, -EOVERFLOW));
     assert_eq!(r.log.len(), 2, "not logged");

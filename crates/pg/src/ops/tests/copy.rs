@@ -34,7 +34,7 @@ fn a_copy_equals_its_source() {
     assert_eq!(r.one("dst", plain(op::OMAPGETHEADER)).1, "head");
     let stat = r.reply("dst", vec![plain(op::STAT)]).expect("a reply");
     assert_eq!(stat.user_version, version);
-    assert_eq!(stat.ops[0].outdata[8..12], 1_700_000_000_u32.to_le_bytes());
+    assert_eq!(stat.ops[0].outdata.to_bytes()[8..12], 1_700_000_000_u32.to_le_bytes());
 }
 
 #[test]

@@ -154,9 +154,34 @@ fn large_reads_are_asynchronous() {
     let full = OsdOp::extent(op::WRITEFULL, 0, data.len() as u64, data.clone());
     assert_eq!(r.run("o", vec![full]), 0);
     let reply = r.reply("o", vec![read(0, 0), read(10, 3)]).expect("a reply");
-    assert_eq!((reply.result, &reply.ops[0].outdata[..], &reply.ops[1].outdata[..]), (0, &data[..], &[7_u8; 3][..]));
+    assert_eq!(
+        (reply.result, &reply.ops[0].outdata.to_bytes()[..], &reply.ops[1].outdata.to_bytes()[..]),
+        (0, &data[..], &[7_u8; 3][..])
+    );
     assert_eq!(r.bulk_reads.len(), 1);
     assert!(matches!(reply.ops[0].op.args, OpArgs::Extent { length: 200_000, .. }));
+}
+
+#[test]
+fn a_large_sparse_read_has_its_data_in_a_buffer_of_its_own() {
+    let mut r = Rig::new();
+    let data = vec![7_u8; 200_000];
+    assert_eq!(r.run("o", vec![OsdOp::extent(op::WRITEFULL, 0, 200_000, data.clone())]), 0);
+    let reply = r.reply("o", vec![OsdOp::extent(op::SPARSE_READ, 0, 300_000, "")]).expect("a reply");
+    let out = &reply.ops[0].outdata;
+    assert!(out.to_bytes() == denc::to_bytes(&(vec![(0_u64, 200_000_u64)], Bytes::from(data)), 0));
+    assert_eq!(out.parts().map(|part| part.len()).collect::<Vec<_>>(), [24, 200_000]);
+}
+
+#[test]
+fn a_digest_comes_from_the_checksum_of_the_frame() {
+    let mut r = Rig::new();
+    let data = Bytes::from(vec![7_u8; 200_000]);
+    // A wrong one shows that the data is not summed again.
+    r.msg.known_crcs = types::DataSegment::received(data.clone(), Some(1)).known_crcs();
+    assert_eq!(r.run("o", vec![OsdOp::extent(op::WRITEFULL, 0, 200_000, data)]), 0);
+    let soid = r.log[0].soid.clone();
+    assert_eq!(r.contexts.get(&soid).expect("a context").obs.oi.data_digest, 1);
 }
 
 #[test]

@@ -19,7 +19,7 @@ impl Rig {
         if reply.result < 0 {
             return (reply.result, HObject::min(), Vec::new());
         }
-        let mut d = denc::Decoder::new(reply.ops[0].outdata.clone());
+        let mut d = denc::Decoder::new(reply.ops[0].outdata.to_bytes());
         let (next, entries) = d
             .versioned("pg_nls_response_t", 1, |d, _| {
                 let next = d.get()?;
@@ -103,7 +103,7 @@ fn missing_objects_are_listed() {
     let prefetched = Prefetched::new();
     let mut env = OpEnv { availability: &missing, ..r.env(&peer, &prefetched) };
     let Executed::Reply { reply, .. } = crate::ops::execute(&mut env, &msg) else { panic!("listing only reads") };
-    let mut d = denc::Decoder::new(reply.ops[0].outdata.clone());
+    let mut d = denc::Decoder::new(reply.ops[0].outdata.to_bytes());
     let (version, next): (u8, HObject) = d.get().expect("a head");
     let names: Vec<(String, String)> = d.get().expect("names");
     let names: SortedSet<String> = names.into_iter().map(|(name, _)| name).collect();

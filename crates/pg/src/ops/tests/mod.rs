@@ -245,7 +245,7 @@ impl Rig {
     /// The result and the data of a single op.
     fn one(&mut self, oid: &str, op: OsdOp) -> (i32, Bytes) {
         let reply = self.reply(oid, vec![op]).expect("a reply");
-        (reply.result, reply.ops[0].outdata.clone())
+        (reply.result, reply.ops[0].outdata.to_bytes())
     }
 
     fn data(&mut self, oid: &str) -> Bytes {

@@ -55,7 +55,7 @@ fn essence(r: &MOSDOpReply) -> (i32, i64, u64, u64, i32, Vec<OpResult>) {
     // Notify ids differ. `COPY_GET` returns recent requests from the PG's log, which does not exist here. The result of a
     // refused copy shows that it had been started.
     let data = |o: &OpResult| match o.op.op {
-        op::NOTIFY | op::COPY_GET => Bytes::new(),
+        op::NOTIFY | op::COPY_GET => Bytes::new().into(),
         _ => o.outdata.clone(),
     };
     let rval = |o: &OpResult| if o.op.op == op::COPY_FROM { 0 } else { o.rval };

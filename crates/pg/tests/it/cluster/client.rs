@@ -121,7 +121,7 @@ impl Cluster {
     pub fn take_reply(&mut self, tid: u64) -> Option<String> {
         let at = self.replies.iter().position(|m| m.tid == tid && matches!(m.body, Body::MOSDOpReply(_)))?;
         let Body::MOSDOpReply(r) = self.replies.remove(at).body else { return None };
-        let data: Vec<u8> = r.ops.iter().flat_map(|o| o.outdata.to_vec()).collect();
+        let data: Vec<u8> = r.ops.iter().flat_map(|o| o.outdata.to_bytes()).collect();
         let text = String::from_utf8_lossy(&data).into_owned();
         Some(match (r.result, r.replay_version.is_zero()) {
             (0, true) => format!("\"{text}\""),
