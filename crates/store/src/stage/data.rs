@@ -131,12 +131,11 @@ impl Stage<'_> {
         let (first, last) = (off / BLOCK, (end - 1) / BLOCK);
         let mut runs = self.alloc(last - first + 1)?.into_iter();
         let mut run = (0, 0);
-        // Where the last piece starts in `data`, if it is a slice of it.
-        let mut slice_end = None;
+        // How many whole blocks in a row are not in `pieces` yet.
+        let mut blocks = 0;
         for i in first..=last {
             if run.1 == 0 {
                 run = runs.next().expect("as many as asked for");
-                slice_end = None;
             }
             let phys = run.0;
             run = (run.0 + 1, run.1 - 1);
@@ -144,19 +143,14 @@ impl Stage<'_> {
             let part = (start - off) as usize..(stop - off) as usize;
             if stop - start == BLOCK {
                 self.set_block(onode, i, Block::Plain { phys, crc: crc32c(&data[part.clone()]) })?;
-                match (pieces.last_mut(), slice_end) {
-                    (Some(piece), Some(from)) => {
-                        piece.blocks += 1;
-                        piece.data = data.slice(from..part.end);
-                    }
-                    _ => {
-                        slice_end = Some(part.start);
-                        pieces.push(Piece { phys, blocks: 1, data: data.slice(part), cached: false });
-                    }
+                blocks += 1;
+                if run.1 == 0 || end - stop < BLOCK {
+                    let data = data.slice(part.end - (blocks * BLOCK) as usize..part.end);
+                    pieces.push(Piece { phys: phys + 1 - blocks, blocks, data, cached: false });
+                    blocks = 0;
                 }
                 continue;
             }
-            slice_end = None;
             let old = self.block(onode, i)?;
             let mut block = self.old_block(&old);
             block.data[(start - i * BLOCK) as usize..(stop - i * BLOCK) as usize].copy_from_slice(&data[part]);
