@@ -18,6 +18,7 @@ use crate::kv::{self, KvError, Table};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, parse_chunk_key};
 use crate::overlay::Layers;
 use crate::owners::{GROUP, Owners, parse_group_key, place};
+use crate::patch::base_key;
 use crate::raw;
 use crate::read::{WRONG_CRC, decode_row, verify};
 use crate::recover::{open_existing, recover};
@@ -36,7 +37,7 @@ pub struct Finding(pub String, pub Remedy);
 pub enum Remedy {
     /// The metadata tree can be rebuilt from its rows, which are all intact.
     RebuildTree,
-    /// The rows of this object or omap number have no owner.
+    /// The rows of this number of an object, an omap or an attribute have no owner.
     DropStray(Table, u64),
     /// Objects have other chunk rows of this number, but none has the row of this chunk.
     DropChunk(u64, u32),
@@ -123,6 +124,8 @@ struct Numbers {
     /// For each shared number, 1 for the chunks that any object has.
     borrowed: BTreeMap<u64, PerChunk>,
     omaps: BTreeSet<u64>,
+    /// Those of the bases of attributes.
+    bases: BTreeSet<u64>,
     chunk_owners: CountedOwners,
 }
 
@@ -192,7 +195,13 @@ impl Check<'_> {
         let mut known = Numbers::default();
         layers.scan_all::<KvError>(Table::Object, &mut |key, row| {
             let Some(owner) = self.owner(&colls, key) else { return Ok(()) };
-            let onode: Onode = decode_row(Table::Object, row.clone())?;
+            let mut onode: Onode = decode_row(Table::Object, row.clone())?;
+            if let Err(e) = onode.complete(|id| layers.get(Table::Attribute, &base_key(id))) {
+                self.report_lost(format!("{owner}: {e}"));
+            }
+            if onode.patches.values().filter(|patch| !known.bases.insert(patch.base)).count() > 0 {
+                self.report_lost(format!("{owner}: has the same row of an attribute as another object"));
+            }
             if onode.chunked {
                 known.chunks.insert(onode.id);
                 for (chunks, id) in onode.borrowed.runs() {
@@ -213,15 +222,20 @@ impl Check<'_> {
             let line = format!("more or fewer objects share chunks of number {id} than is recorded");
             self.report(line, Remedy::CountOwners);
         })?;
+        self.strays(layers, Table::Omap, "omap", &known.omaps)?;
+        Ok(self.strays(layers, Table::Attribute, "attribute", &known.bases)?)
+    }
+
+    /// Reports the numbers that have rows in a table, but belong to no object.
+    fn strays(&mut self, layers: &Layers, table: Table, what: &str, known: &BTreeSet<u64>) -> Result<(), KvError> {
         let mut stray = BTreeSet::new();
-        layers.scan_all::<KvError>(Table::Omap, &mut |key, _| {
+        layers.scan_all(table, &mut |key, _| {
             let (id, _) = key::parse_numbered(key).unwrap_or_default();
-            if !known.omaps.contains(&id) && stray.insert(id) {
-                self.report(format!("omap number {id} belongs to no object"), Remedy::DropStray(Table::Omap, id));
+            if !known.contains(&id) && stray.insert(id) {
+                self.report(format!("{what} number {id} belongs to no object"), Remedy::DropStray(table, id));
             }
             Ok(())
-        })?;
-        Ok(())
+        })
     }
 
     fn collections(&mut self, layers: &Layers) -> Result<SortedMap<Coll, u32>, KvError> {

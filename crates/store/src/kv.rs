@@ -30,10 +30,13 @@ pub enum Table {
     Shared,
     /// Number of chunk rows → how many further objects have each of them.
     ChunkOwners,
+    /// Number → base of a large attribute.
+    Attribute,
 }
 
 impl Table {
-    pub const ALL: [Self; 6] = [Self::Coll, Self::Object, Self::Chunk, Self::Omap, Self::Shared, Self::ChunkOwners];
+    pub const ALL: [Self; 7] =
+        [Self::Coll, Self::Object, Self::Chunk, Self::Omap, Self::Shared, Self::ChunkOwners, Self::Attribute];
 
     pub fn from_code(code: u8) -> Option<Self> {
         Self::ALL.get(usize::from(code)).copied()
@@ -82,7 +85,7 @@ pub struct Mark {
     pub wal_txn: u64,
     /// The checkpoint contains all transactions up to this one.
     pub applied_txn: u64,
-    /// Objects and omaps have numbers below this.
+    /// Objects, omaps and bases of attributes have numbers below this.
     pub next_id: u64,
 }
 

@@ -44,6 +44,7 @@ mod onode;
 mod overlay;
 mod owners;
 mod pack;
+mod patch;
 mod prefetch;
 mod priority;
 mod raw;

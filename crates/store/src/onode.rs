@@ -18,6 +18,8 @@ use sorted::SortedMap;
 use crate::alloc::Phys;
 use crate::chunk_map::PerChunk;
 use crate::extent::Extent;
+use crate::kv::KvError;
+use crate::patch::Patch;
 use crate::space::Counts;
 
 pub const BLOCK: u64 = os::BLOCK;
@@ -26,11 +28,12 @@ pub const CHUNK_BLOCKS: u64 = 32;
 /// Objects up to this size keep their blocks in the onode.
 pub const INLINE_SIZE: u64 = CHUNK_BLOCKS * BLOCK;
 
-/// The version of onodes without allocation hints, of those with them, and of those that know their space or have chunks of
-/// others.
+/// The version of onodes without allocation hints, of those with them, of those that know their space or have chunks of
+/// others, and of those with patches.
 const VERSION: u8 = 1;
 const WITH_HINTS: u8 = 2;
 const WITH_SPACE: u8 = 3;
+const WITH_PATCHES: u8 = 4;
 
 /// A block of an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -205,7 +208,10 @@ pub struct Onode {
     pub size: u64,
     /// Identifies its omap rows; 0 if it never had any. Clearing an omap assigns a new number.
     pub omap_id: u64,
+    /// An onode that was just decoded lacks those with a patch: see [`Self::complete`].
     pub attrs: SortedMap<ByteStr, Bytes>,
+    /// For the attributes that are stored as a base and a patch.
+    pub patches: SortedMap<ByteStr, Patch>,
     pub omap_header: Bytes,
     /// The blocks, unless `chunked`.
     pub inline: Chunk,
@@ -220,6 +226,16 @@ pub struct Onode {
 }
 
 impl Onode {
+    /// Adds the attributes that have a patch. `base_of` reads the row of a base.
+    pub fn complete(&mut self, mut base_of: impl FnMut(u64) -> Result<Option<Bytes>, KvError>) -> Result<(), KvError> {
+        for (name, patch) in &self.patches {
+            let value = base_of(patch.base)?.and_then(|base| patch.apply(&base));
+            let lost = || KvError::Db(format!("the row of the attribute `{name}` is missing or does not belong to it"));
+            self.attrs.insert(name.clone(), value.ok_or_else(lost)?);
+        }
+        Ok(())
+    }
+
     /// The number under which a chunk has its row.
     pub fn chunk_id(&self, number: u64) -> u64 {
         match self.borrowed.get(number as u32) {
@@ -233,16 +249,23 @@ impl Onode {
         self.borrowed.runs().chain([(0..u32::MAX, self.id)])
     }
 
+    /// The attributes that its own row has.
+    fn whole_attrs(&self) -> impl Iterator<Item = (&ByteStr, &Bytes)> {
+        self.attrs.iter().filter(|(name, _)| !self.patches.contains_key(*name))
+    }
+
     /// Approximate memory use.
     pub fn mem_bytes(&self) -> usize {
         let attrs: usize = self.attrs.iter().map(|(k, v)| k.len() + v.len() + 96).sum();
-        160 + attrs + self.omap_header.len() + self.inline.mem_bytes() + self.borrowed.mem_bytes()
+        let patches: usize = self.patches.values().map(Patch::mem_bytes).sum();
+        184 + attrs + patches + self.omap_header.len() + self.inline.mem_bytes() + self.borrowed.mem_bytes()
     }
 }
 
 impl Encode for Onode {
     fn encode(&self, e: &mut Encoder) {
         let version = match (self.held, self.hints) {
+            _ if !self.patches.is_empty() => WITH_PATCHES,
             (Some(_), _) => WITH_SPACE,
             (None, 0) => VERSION,
             (None, _) => WITH_HINTS,
@@ -254,9 +277,17 @@ impl Encode for Onode {
         e.bool(self.chunked);
         e.put(&self.inline);
         e.put(&self.omap_header);
-        e.put(&self.attrs);
+        e.u32(self.whole_attrs().count() as u32);
+        for (name, value) in self.whole_attrs() {
+            e.put(name);
+            e.put(value);
+        }
         if version >= WITH_HINTS {
             e.u32(self.hints);
+        }
+        if version >= WITH_PATCHES {
+            e.put(&self.patches);
+            e.bool(self.held.is_some());
         }
         if let Some(held) = &self.held {
             e.put(held);
@@ -268,14 +299,16 @@ impl Encode for Onode {
 impl Decode for Onode {
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         let version = d.u8()?;
-        if !(VERSION..=WITH_SPACE).contains(&version) {
-            return Err(DecodeError::TooNew { what: "onode", compat: version, known: WITH_SPACE });
+        if !(VERSION..=WITH_PATCHES).contains(&version) {
+            return Err(DecodeError::TooNew { what: "onode", compat: version, known: WITH_PATCHES });
         }
         let (id, size, omap_id, chunked) = (d.u64()?, d.u64()?, d.u64()?, d.bool()?);
         let (inline, omap_header, attrs) = (d.get()?, d.get()?, d.get()?);
         let hints = if version >= WITH_HINTS { d.u32()? } else { 0 };
-        let (held, borrowed) = if version >= WITH_SPACE { (Some(d.get()?), d.get()?) } else { Default::default() };
-        Ok(Self { id, size, omap_id, attrs, omap_header, inline, chunked, borrowed, held, hints })
+        let (patches, has_space) =
+            if version >= WITH_PATCHES { (d.get()?, d.bool()?) } else { (SortedMap::new(), version == WITH_SPACE) };
+        let (held, borrowed) = if has_space { (Some(d.get()?), d.get()?) } else { Default::default() };
+        Ok(Self { id, size, omap_id, attrs, patches, omap_header, inline, chunked, borrowed, held, hints })
     }
 }
 

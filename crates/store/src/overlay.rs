@@ -163,7 +163,7 @@ impl Layers {
 
     /// Whether the row cannot be in the base.
     fn is_new(&self, table: Table, key: &[u8]) -> bool {
-        matches!(table, Table::Chunk | Table::Omap | Table::ChunkOwners)
+        matches!(table, Table::Chunk | Table::Omap | Table::ChunkOwners | Table::Attribute)
             && key::parse_numbered(key).is_some_and(|(id, _)| id >= self.base_ids)
     }
 

@@ -11,12 +11,14 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use bytes::Bytes;
 use os::ObjectRange;
+use sorted::SortedMap;
 
 use crate::alloc::Run;
 use crate::chunk_map::{PerChunk, owners_key};
 use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, INLINE_SIZE, Onode, chunk_key};
 use crate::owners::{group_key, place};
+use crate::patch::base_key;
 use crate::read::decode_row;
 use crate::state::{Shared, State};
 
@@ -24,8 +26,8 @@ use crate::state::{Shared, State};
 const COLD_REQUESTS: u32 = 256;
 /// Of a longer range, only the beginning is prefetched: two objects of an image.
 const CHUNKS_MAX: u64 = 64;
-/// Each round finds what the next one needs: the onode; chunks and their owners; owners of blocks, and old data.
-const ROUNDS: usize = 3;
+/// Each round finds what the next one needs: the onode; bases of its attributes; chunks and their owners; owners of blocks, and old data.
+const ROUNDS: usize = 4;
 
 /// Counts down the requests since the store last waited for its disk. Threads may overwrite each other's counts, which does no
 /// harm.
@@ -158,7 +160,14 @@ impl Search<'_> {
             return cached;
         }
         let row = self.row(Table::Object, &key)?;
-        let onode = row.map(|row| decode_row(Table::Object, row)).transpose().ok()?.map(Arc::new);
+        let mut onode: Option<Onode> = row.map(|row| decode_row(Table::Object, row)).transpose().ok()?;
+        if let Some(onode) = &mut onode {
+            let bases =
+                onode.patches.values().map(|patch| (patch.base, self.row(Table::Attribute, &base_key(patch.base))));
+            let mut bases: SortedMap<_, _> = bases.collect();
+            onode.complete(|id| bases.remove(&id).flatten().ok_or(KvError::NotInMemory)).ok()?;
+        }
+        let onode = onode.map(Arc::new);
         self.shared.lock_onodes().insert(key, onode.clone());
         onode
     }

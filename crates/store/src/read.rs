@@ -13,6 +13,7 @@ use crate::crc::crc32c;
 use crate::extent::Extent;
 use crate::kv::{KvError, Table};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
+use crate::patch::base_key;
 use crate::record::Piece;
 use crate::state::{Shared, State};
 
@@ -102,8 +103,10 @@ pub fn blocks_in_row(table: Table, row: Bytes) -> Result<Chunk, KvError> {
 
 /// An onode that is in no cache.
 pub fn read_onode(state: &State, key: &[u8]) -> Result<Option<Arc<Onode>>, KvError> {
-    let row = state.layers.get(Table::Object, key)?;
-    Ok(row.map(|row| decode_row(Table::Object, row)).transpose()?.map(Arc::new))
+    let Some(row) = state.layers.get(Table::Object, key)? else { return Ok(None) };
+    let mut onode: Onode = decode_row(Table::Object, row)?;
+    onode.complete(|id| state.layers.get(Table::Attribute, &base_key(id)))?;
+    Ok(Some(Arc::new(onode)))
 }
 
 /// A chunk that is in no cache; one without a row consists of holes.

@@ -32,6 +32,7 @@ fn definition(table: Table) -> TableDefinition<'static, &'static [u8], &'static 
         Table::Omap => "omap",
         Table::Shared => "shared",
         Table::ChunkOwners => "chunk_owners",
+        Table::Attribute => "attribute",
     })
 }
 
@@ -173,8 +174,8 @@ impl KvBase for RedbBase {
     fn refresh(&self) -> Result<(), KvError> {
         let txn = self.db.begin_read().map_err(db)?;
         let open = |table: Table| txn.open_table(definition(table)).map_err(db);
-        let [a, b, c, d, e, f] = Table::ALL;
-        let tables = Arc::new([open(a)?, open(b)?, open(c)?, open(d)?, open(e)?, open(f)?]);
+        let [a, b, c, d, e, f, g] = Table::ALL;
+        let tables = Arc::new([open(a)?, open(b)?, open(c)?, open(d)?, open(e)?, open(f)?, open(g)?]);
         *self.view.write().unwrap_or_else(|p| p.into_inner()) = Some(tables);
         Ok(())
     }

@@ -203,6 +203,7 @@ mod tests {
     use crate::device::BlockDevice;
     use crate::key;
     use crate::onode::{INLINE_SIZE, parse_chunk_key};
+    use crate::patch::{LARGE_ATTRIBUTE, base_key};
     use crate::sim::SimDisk;
     use crate::store::Store;
 
@@ -296,9 +297,9 @@ mod tests {
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 2), (0, 2)]);
     }
 
-    fn chunk_rows(disk: &SimDisk) -> Vec<kv::Row> {
+    fn rows(disk: &SimDisk, table: Table) -> Vec<kv::Row> {
         let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
-        let rows = base.range(Table::Chunk, &[], &[0xff; 16]).unwrap();
+        let rows = base.range(table, &[], &[0xff; 16]).unwrap();
         rows.map(Result::unwrap).collect()
     }
 
@@ -315,7 +316,7 @@ mod tests {
         store.submit(0, &Transaction { ops }).unwrap();
         store.close().unwrap();
         BlockDevice::set_len(&*disk.block, superblock().size).unwrap();
-        let rows = chunk_rows(&disk);
+        let rows = rows(&disk, Table::Chunk);
         assert_eq!(rows.len(), 2, "both objects have the same rows");
 
         let (id, _) = parse_chunk_key(&rows[0].0).unwrap();
@@ -328,7 +329,7 @@ mod tests {
         let found = fsck_files(&disk.devices(), &superblock());
         assert!(found.iter().any(|f| f.1 == Remedy::DropChunk(id, 5)), "{found:?}");
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(found.len(), 0), (0, 0)]);
-        assert_eq!(chunk_rows(&disk), rows);
+        assert_eq!(self::rows(&disk, Table::Chunk), rows);
         assert!(open(&disk).unwrap().read(coll, &object("b"), 0, 2 * INLINE_SIZE).unwrap().unwrap() == data);
     }
 
@@ -396,5 +397,27 @@ mod tests {
             assert!(done.repaired.len() == findings && done.unrepaired.is_empty(), "{done:?}");
         }
         assert!(open().read(coll, &object("a"), 0, 2 << 20).unwrap().unwrap() == data);
+    }
+
+    #[test]
+    fn a_stray_base_of_an_attribute_is_removed_and_a_missing_one_is_reported() {
+        let (disk, coll) = (disk_with_owners(Some), Coll::Meta);
+        let store = open(&disk).unwrap();
+        let attrs = (0..9).map(|n| (n.to_string().into(), vec![n; LARGE_ATTRIBUTE].into())).collect();
+        store.submit(0, &Transaction { ops: vec![TxOp::SetAttrs { coll, oid: object("a"), attrs }] }).unwrap();
+        store.close().unwrap();
+        let change = |key: &[u8], value: Option<&[u8]>| {
+            let (base, mut wrong) = (kv::open(disk.devices().kv, 1 << 20).unwrap(), Overlay::default());
+            wrong.set(Table::Attribute, key, value);
+            base.apply(&wrong, base.mark().unwrap()).unwrap();
+        };
+        let [(key, _), _, _, _] = &rows(&disk, Table::Attribute)[..] else {
+            panic!("an object has four bases at most")
+        };
+        change(&base_key(77), Some(b"value"));
+        assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 0), (0, 0)]);
+        change(key, None);
+        assert_eq!(repair_disk(&disk), (0, 1));
+        assert!(open(&disk).unwrap().attr(coll, &object("a"), b"0").is_err());
     }
 }

@@ -5,6 +5,7 @@
 //! checkpoint contains the change. So whatever a crash loses, the blocks that the checkpoint and the log refer to are
 //! intact, and clones can share them.
 
+mod attrs;
 mod changes;
 mod chunks;
 mod data;
@@ -238,17 +239,17 @@ impl<'a> Stage<'a> {
             }
             TxOp::SetAttrs { coll, oid, attrs } => {
                 let slot = self.ensure_object(*coll, oid, Some(0))?;
-                self.edit(slot, |_, onode| {
-                    onode.attrs.extend(attrs.iter().map(|(k, v)| (k.clone(), owned(v))));
+                self.edit(slot, |stage, onode| {
+                    stage.set_attrs(onode, attrs);
                     Ok(())
                 })?;
             }
-            TxOp::RmAttr { coll, oid, name } => self.edit_if_exists(*coll, oid, |_, onode| {
-                onode.attrs.remove(name);
+            TxOp::RmAttr { coll, oid, name } => self.edit_if_exists(*coll, oid, |stage, onode| {
+                stage.remove_attr(onode, name);
                 Ok(())
             })?,
-            TxOp::RmAttrs { coll, oid } => self.edit_if_exists(*coll, oid, |_, onode| {
-                onode.attrs.clear();
+            TxOp::RmAttrs { coll, oid } => self.edit_if_exists(*coll, oid, |stage, onode| {
+                stage.clear_attrs(onode);
                 Ok(())
             })?,
             TxOp::Clone { coll, oid, dest } => self.clone_object(*coll, oid, dest)?,
@@ -479,6 +480,7 @@ impl<'a> Stage<'a> {
         self.torn.clear();
         self.count(slot, -slack);
         self.clear_omap(&mut onode);
+        self.clear_attrs(&mut onode);
         if onode.chunked {
             self.chunks.retain(|(id, _), _| *id != onode.id);
             self.changes.overlay.drop_numbered(Table::Chunk, onode.id);
@@ -562,6 +564,7 @@ impl<'a> Stage<'a> {
 
     /// Encodes changed onodes and chunks into rows.
     fn write_rows(&mut self) -> Result<()> {
+        self.add_bases();
         self.changes.put_onodes();
         for ((id, number), (chunk, dirty)) in &mut self.chunks {
             if std::mem::take(dirty) {

@@ -14,9 +14,9 @@ use types::Uuid;
 use crate::crc::crc32c;
 use crate::raw::{self, DeviceError, Role};
 
-/// The format that is written. Formats 2 to 4 are read as well; opening a store converts them.
-pub const FORMAT: u32 = 5;
-const READABLE: [u32; 4] = [2, 3, 4, FORMAT];
+/// The format that is written. Formats 2 to 5 are read as well; opening a store converts them.
+pub const FORMAT: u32 = 6;
+const READABLE: [u32; 5] = [2, 3, 4, 5, FORMAT];
 const FIRST_LINE: &str = "spirula store, format";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,8 +182,8 @@ mod tests {
         let text = sb.to_text();
         assert_eq!(Superblock::from_text(&text).unwrap(), sb);
         assert!(matches!(Superblock::from_text(&text.replace("= 3", "= 4")), Err(SuperblockError::Damaged(_))));
-        for format in ["1", "6", "50", ""] {
-            let other = text.replace("format 5", &format!("format {format}"));
+        for format in ["1", "7", "60", ""] {
+            let other = text.replace("format 6", &format!("format {format}"));
             assert!(matches!(Superblock::from_text(&other), Err(SuperblockError::OtherFormat(_))), "{format}");
         }
     }

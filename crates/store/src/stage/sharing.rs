@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use os::Coll;
+use sorted::SortedMap;
 use types::GHObject;
 
 use super::data::Copied;
@@ -112,7 +113,7 @@ impl Stage<'_> {
         self.check_belongs(coll, dest)?;
         let dest = self.slot(coll, dest)?;
         self.remove(dest)?;
-        let mut clone = Onode { id: self.new_id(), ..source.clone() };
+        let mut clone = Onode { id: self.new_id(), patches: SortedMap::new(), ..source.clone() };
         self.share(&source.inline)?;
         self.counts += Counts::chunk(&source.inline);
         // An object that shares rows has none of its own to copy.

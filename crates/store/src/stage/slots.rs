@@ -76,6 +76,15 @@ impl Slots {
         }
     }
 
+    /// Calls `edit` for the objects that were there before the transaction, and whose rows are yet to be written.
+    pub fn edit_changed(&mut self, mut edit: impl FnMut(&mut Arc<Onode>)) {
+        for i in &self.dirty {
+            if let Slot { onode: Some(onode), is_new: false, .. } = &mut self.slots[*i] {
+                edit(onode);
+            }
+        }
+    }
+
     /// Calls `write` for the objects that have changed since the last call, in the order of their keys.
     pub fn write_dirty(&mut self, mut write: impl FnMut(&[u8], Option<&Onode>)) {
         self.dirty.sort_unstable_by_key(|i| self.slots[*i].key.as_slice());

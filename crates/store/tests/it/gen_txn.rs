@@ -148,6 +148,15 @@ fn value(rng: &mut Rng, max: u64) -> Bytes {
     (0..n).map(|i| fill.wrapping_add(i as u8)).collect()
 }
 
+/// Most of these differ so little that the store keeps one as a patch of another.
+fn large_attribute(rng: &mut Rng) -> Bytes {
+    let mut common = Rng(rng.below(8) / 7);
+    let mut bytes: Vec<u8> = (0..5000).map(|_| common.next() as u8).collect();
+    let at = rng.below(4900) as usize;
+    bytes.splice(at..at + rng.below(50) as usize, value(rng, 50));
+    bytes.into()
+}
+
 fn offset(rng: &mut Rng) -> u64 {
     match rng.below(4) {
         0 => 0,
@@ -179,7 +188,8 @@ pub fn op(rng: &mut Rng) -> TxOp {
         12..15 => TxOp::Zero { coll, oid, off: offset(rng), len: length(rng) },
         15..18 => TxOp::Truncate { coll, oid, size: offset(rng) },
         18..20 => TxOp::Remove { coll, oid },
-        20..24 => TxOp::SetAttrs { coll, oid, attrs: [(name(rng), value(rng, 200))].into() },
+        20..22 => TxOp::SetAttrs { coll, oid, attrs: [(name(rng), value(rng, 200))].into() },
+        22..24 => TxOp::SetAttrs { coll, oid, attrs: [("key0".into(), large_attribute(rng))].into() },
         24 => TxOp::RmAttr { coll, oid, name: name(rng) },
         25 => TxOp::RmAttrs { coll, oid },
         // Now and then too large for the log.

@@ -1,4 +1,4 @@
-//! Stores of formats 2 to 4, as the programs that wrote them left them, with transactions in their logs.
+//! Stores of formats 2 to 5, as the programs that wrote them left them, with transactions in their logs.
 
 use std::fs;
 use std::io::Read;
@@ -32,7 +32,7 @@ impl Drop for Dir {
 #[test]
 fn an_older_store_opens_whole_and_has_the_new_format_from_then_on() {
     // The first program that wrote format 4 encoded metadata differently.
-    ["2", "3", "4-first", "4"].into_iter().for_each(opens_whole);
+    ["2", "3", "4-first", "4", "5"].into_iter().for_each(opens_whole);
 }
 
 fn opens_whole(old: &str) {
@@ -50,7 +50,7 @@ fn opens_whole(old: &str) {
     assert_eq!(format(), format!("spirula store, format {}", &old[..1]), "looking at it changes nothing");
 
     let store = Store::open_unthreaded(&dir.0, options()).unwrap();
-    assert_eq!(format(), "spirula store, format 5");
+    assert_eq!(format(), "spirula store, format 6");
     assert_eq!(store.meta()["whoami"], "3");
     assert_eq!(contents(&store).unwrap().join("\n"), expected);
     let coll = Coll::Meta;
