@@ -6,6 +6,8 @@
 //! - Contexts outlive nothing: an interval change clears them all ([`ObjectContexts::clear`]), a push
 //!   that replaces an object forgets its own ([`ObjectContexts::forget`]).
 
+use std::sync::Arc;
+
 use denc::from_bytes;
 use foldhash::HashMap;
 use os::{Coll, ObjectRead, ReadError};
@@ -27,15 +29,15 @@ pub struct ObjectState {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ObjectContext {
     pub obs: ObjectState,
-    /// The snapset. Only that of a head is kept up to date.
-    pub ssc: SnapSet,
+    /// The snapset. Only that of a head is kept up to date. Every op takes a context, and few change this.
+    pub ssc: Arc<SnapSet>,
 }
 
 impl ObjectContext {
     /// One that does not exist yet.
     pub fn absent(soid: HObject) -> Self {
         let oi = ObjectInfo { soid, ..ObjectInfo::default() };
-        Self { obs: ObjectState { exists: false, oi }, ssc: SnapSet::default() }
+        Self { obs: ObjectState { exists: false, oi }, ssc: Arc::default() }
     }
 
     /// Approximate memory use.
@@ -301,7 +303,7 @@ fn read_context(store: &dyn ObjectRead, coll: Coll, soid: &HObject) -> Result<Ob
         },
         false => SnapSet::default(),
     };
-    Ok(ObjectContext { obs: ObjectState { exists: true, oi }, ssc })
+    Ok(ObjectContext { obs: ObjectState { exists: true, oi }, ssc: Arc::new(ssc) })
 }
 
 #[cfg(test)]
@@ -316,7 +318,7 @@ mod tests {
     fn fewer_contexts_are_kept_if_they_have_many_clones() {
         let most_kept = |clones| {
             let mut contexts = ObjectContexts { limit: 100, ..ObjectContexts::default() };
-            let ssc = SnapSet { clones: (0..clones).collect(), ..SnapSet::default() };
+            let ssc = Arc::new(SnapSet { clones: (0..clones).collect(), ..SnapSet::default() });
             let count_after = |n| {
                 contexts.put(ObjectContext { ssc: ssc.clone(), ..ObjectContext::absent(head(n)) });
                 contexts.count()

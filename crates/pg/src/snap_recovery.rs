@@ -67,7 +67,7 @@ impl PgCopy {
     pub(crate) fn family(&self, env: &Env, soid: &HObject) -> SnapSet {
         let head = soid.head();
         if let Some(context) = self.contexts.get(&head) {
-            return context.ssc.clone();
+            return SnapSet::clone(&context.ssc);
         }
         let raw = env.store.attr(self.coll(), &head.into(), SS_ATTR.as_bytes()).ok().flatten();
         raw.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default()

@@ -6,6 +6,8 @@
 //!
 //! Ceph: `PrimaryLogPG::find_object_context`, `make_writeable`, `_rollback_to`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use denc::{Encoder, to_bytes};
 use os::TxOp;
@@ -109,8 +111,9 @@ impl Exec<'_, '_> {
         let cloned = (self.needs_clone() && !forgotten).then(|| self.clone_head());
         self.account_overlap();
         if self.snapc.seq > self.snapset.seq {
-            self.snapset.seq = self.snapc.seq;
-            self.snapset.snaps.clear();
+            let set = Arc::make_mut(&mut self.snapset);
+            set.seq = self.snapc.seq;
+            set.snaps.clear();
         }
         cloned
     }
@@ -158,10 +161,6 @@ impl Exec<'_, '_> {
         self.stats.num_object_clones += 1;
         self.stats.num_objects_dirty += i64::from(info.test_flag(object_flag::DIRTY));
         self.stats.num_objects_omap += i64::from(info.is_omap());
-        let set = &mut self.snapset;
-        set.clones.push(coid.snap);
-        set.clone_size.insert(coid.snap, before.size);
-        set.clone_overlap.insert(coid.snap, [(0, before.size)].into_iter().collect());
         let mut entry = LogEntry {
             op: LogOp::Clone,
             soid: coid,
@@ -173,8 +172,12 @@ impl Exec<'_, '_> {
             ..LogEntry::default()
         };
         entry.set_snaps(&snaps);
-        set.clone_snaps.insert(entry.soid.snap, snaps);
-        let context = ObjectContext { obs: ObjectState { exists: true, oi: info }, ssc: SnapSet::default() };
+        let (clone, set) = (entry.soid.snap, Arc::make_mut(&mut self.snapset));
+        set.clones.push(clone);
+        set.clone_size.insert(clone, info.size);
+        set.clone_overlap.insert(clone, [(0, info.size)].into_iter().collect());
+        set.clone_snaps.insert(clone, snaps);
+        let context = ObjectContext { obs: ObjectState { exists: true, oi: info }, ssc: Arc::default() };
         (head, entry, context)
     }
 
@@ -183,10 +186,14 @@ impl Exec<'_, '_> {
         if self.snapset.clones.is_empty() {
             return;
         }
-        if let Some(mut newest) = self.snapset.clone_overlap.last_entry() {
-            self.modified.intersection_of(newest.get());
-            self.stats.num_bytes += self.modified.size().cast_signed();
-            newest.get_mut().subtract(&self.modified);
+        let Some((_, newest)) = self.snapset.clone_overlap.last_key_value() else { return };
+        let mut unshared = std::mem::take(&mut self.modified);
+        unshared.intersection_of(newest);
+        self.stats.num_bytes += unshared.size().cast_signed();
+        if !unshared.is_empty()
+            && let Some(mut newest) = Arc::make_mut(&mut self.snapset).clone_overlap.last_entry()
+        {
+            newest.get_mut().subtract(&unshared);
         }
     }
 

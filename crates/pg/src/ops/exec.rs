@@ -2,7 +2,7 @@
 //!
 //! Ceph: `PrimaryLogPG::do_osd_ops`.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use cls::Errno;
@@ -65,7 +65,7 @@ pub(super) struct Exec<'a, 'e> {
     /// The object after the ops so far.
     pub obs: ObjectState,
     /// The snapset of the head, even if a clone is addressed.
-    pub snapset: SnapSet,
+    pub snapset: Arc<SnapSet>,
     pub snapc: SnapContext,
     pub txn: Transaction,
     pub stats: ObjectStatSum,
@@ -92,7 +92,7 @@ impl<'a, 'e> Exec<'a, 'e> {
         msg: &'a MOSDOp,
         access: Access,
         obs: ObjectState,
-        snapset: SnapSet,
+        snapset: Arc<SnapSet>,
         snapc: SnapContext,
     ) -> Self {
         Self {

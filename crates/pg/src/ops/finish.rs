@@ -2,6 +2,8 @@
 //!
 //! Ceph: `PrimaryLogPG::execute_ctx`, `prepare_transaction`, `finish_ctx`, `record_write_error`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cls::Errno;
 use denc::{Encoder, to_bytes};
@@ -10,7 +12,7 @@ use os::{Transaction, TxOp};
 use types::errno::{EAGAIN, EDQUOT, EINVAL, ENOENT, ENOSPC, EOVERFLOW};
 use types::pool::flag;
 use types::{
-    EVersion, HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OpReturn, RareOfEntry, SnapSet, Version, osd_flag,
+    EVersion, HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OpReturn, RareOfEntry, Version, osd_flag,
 };
 
 use super::access::calls;
@@ -197,7 +199,7 @@ impl Exec<'_, '_> {
             self.put_info(version, &mut txn);
         } else {
             self.obs.oi = types::ObjectInfo::new(self.goid.hobj.clone());
-            self.snapset = SnapSet::default();
+            self.snapset = Arc::default();
         }
         reply.result = result;
         reply.set_reply_versions(version, user_version);
@@ -252,7 +254,8 @@ impl Exec<'_, '_> {
         e.put(&*oi);
         let mut attrs = sorted::SortedMap::from([(OI_NAME.clone(), e.finish())]);
         if self.goid.hobj.is_head() {
-            attrs.insert(SS_NAME.clone(), to_bytes(&self.snapset, types::features::ALL));
+            // Even if it has not changed: this corrects a copy whose snapset is outdated.
+            attrs.insert(SS_NAME.clone(), to_bytes(&*self.snapset, types::features::ALL));
         }
         txn.push(TxOp::SetAttrs { coll: self.env.coll(), oid: self.goid.clone(), attrs });
     }

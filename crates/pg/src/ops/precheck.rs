@@ -80,7 +80,7 @@ pub(super) fn refuse(env: &OpEnv, msg: &MOSDOp, errno: Errno) -> Executed {
 
 fn run_on_object(env: &mut OpEnv, msg: &MOSDOp, access: Access, head: &HObject) -> Result<Executed, Stop> {
     let mut context = context_of(env, head, access)?;
-    let snapset = std::mem::take(&mut context.ssc);
+    let snapset = context.ssc.clone();
     if msg.hobj.snap != SNAP_HEAD && msg.hobj.snap != SNAP_DIR {
         let map_to_clone = msg.has_flag(osd_flag::MAP_SNAP_CLONE);
         let found = match context.obs.exists {

@@ -131,7 +131,7 @@ pub fn record_snapset(env: &mut OpEnv, head: &HObject, snapset: SnapSet) -> Resu
     let attrs = [(SS_NAME.clone(), to_bytes(&snapset, features::ALL))].into();
     ws.txn.push(TxOp::SetAttrs { coll: env.coll(), oid: head.clone().into(), attrs });
     for context in &mut ws.contexts {
-        context.ssc = snapset.clone();
+        context.ssc = snapset.clone().into();
     }
     Ok(Some(ws))
 }
@@ -143,7 +143,7 @@ pub fn record_snapset(env: &mut OpEnv, head: &HObject, snapset: SnapSet) -> Resu
 /// If the head's info cannot be read.
 pub fn clear_overlaps(env: &mut OpEnv, head: &HObject, since: SnapId) -> Result<Option<Box<WriteSet>>, ReadError> {
     let (store, coll) = (env.store, env.coll());
-    let mut set = env.contexts.load(store, coll, head)?.ssc.clone();
+    let mut set = SnapSet::clone(&env.contexts.load(store, coll, head)?.ssc);
     let first = set.clones.partition_point(|clone| *clone <= since).saturating_sub(1);
     let mut unshared = 0_u64;
     for clone in &set.clones[first..] {
@@ -170,7 +170,7 @@ pub fn unshare_head(env: &mut OpEnv, head: &HObject, mut set: SnapSet) -> Option
     let attrs = [(SS_NAME.clone(), to_bytes(&set, features::ALL))].into();
     let txn = Transaction { ops: vec![TxOp::SetAttrs { coll, oid: head.clone().into(), attrs }] };
     let context = env.contexts.load(store, coll, head).ok().filter(|context| context.obs.exists).cloned();
-    let contexts = context.map(|context| ObjectContext { ssc: set, ..context }).into_iter().collect();
+    let contexts = context.map(|context| ObjectContext { ssc: set.into(), ..context }).into_iter().collect();
     // The only kind of entry that makes nothing missing.
     let entry = LogEntry {
         op: LogOp::Error,

@@ -4,6 +4,8 @@
 //! Ceph: `PrimaryLogPG::trim_object`. Unlike there, one write removes several clones of an object if their snapshots were
 //! all removed, because each write stores the whole snapset again.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use denc::{ByteStr, to_bytes};
 use os::{Coll, ReadError, Transaction, TxOp};
@@ -55,22 +57,23 @@ pub fn trim_clone(env: &mut OpEnv, clone: &HObject, snap: SnapId) -> Result<Box<
     let is_removed = |s: &SnapId| *s == snap || removed_snaps.is_some_and(|r| r.contains(*s));
     let left: Vec<SnapId> = snaps.into_iter().filter(|s| !is_removed(s)).collect();
     let mut trim = Trim::new(env);
+    let set = Arc::make_mut(&mut head_ctx.ssc);
     if left.is_empty() {
-        trim.remove_clone(&mut head_ctx.ssc, &clone_ctx.obs.oi).ok_or(TrimError::NotInSnapSet)?;
-        trim.remove_unused_clones(env, &mut head_ctx.ssc, &clone_ctx.obs.oi, is_removed);
+        trim.remove_clone(set, &clone_ctx.obs.oi).ok_or(TrimError::NotInSnapSet)?;
+        trim.remove_unused_clones(env, set, &clone_ctx.obs.oi, is_removed);
     } else {
         let oi = trim.modify(&mut clone_ctx.obs.oi);
         trim.write.log[0].set_snaps(&left);
         trim.write.txn.push(TxOp::SetAttrs { coll, oid: clone.clone().into(), attrs: [oi].into() });
         trim.write.contexts.push(clone_ctx);
-        head_ctx.ssc.clone_snaps.insert(clone.snap, left);
+        set.clone_snaps.insert(clone.snap, left);
     }
-    if head_ctx.ssc.clones.is_empty() && head_ctx.obs.oi.is_whiteout() {
+    if set.clones.is_empty() && head_ctx.obs.oi.is_whiteout() {
         trim.remove(&head_ctx.obs.oi);
     } else {
-        head_ctx.ssc.snaps.clear();
+        set.snaps.clear();
         let oi = trim.modify(&mut head_ctx.obs.oi);
-        let ss = (SS_NAME.clone(), to_bytes(&head_ctx.ssc, features::ALL));
+        let ss = (SS_NAME.clone(), to_bytes(&*set, features::ALL));
         trim.write.txn.push(TxOp::SetAttrs { coll, oid: clone.head().into(), attrs: [oi, ss].into() });
         trim.write.contexts.push(head_ctx);
     }

@@ -90,7 +90,7 @@ impl Primary {
         if pg.contexts.is_locked(&head) {
             return Err((EBUSY, format!("a client is using {head}: try again")));
         }
-        let snapset = family.head.ssc.clone();
+        let snapset = SnapSet::clone(&family.head.ssc);
         // The stored snapset may not decode, so the context cannot be loaded from the store.
         pg.contexts.put(family.head);
         self.write_internally(pg, env, &head, |op_env| ops::record_snapset(op_env, &head, snapset)).map_err(failed)?;
@@ -150,7 +150,7 @@ impl PgCopy {
             ssc.clone_overlap.insert(snap, IntervalSet::default());
             ssc.clone_snaps.insert(snap, snaps);
         }
-        Ok(Rebuilt { head: ObjectContext { obs: ObjectState { exists: true, oi }, ssc }, unindexed })
+        Ok(Rebuilt { head: ObjectContext { obs: ObjectState { exists: true, oi }, ssc: ssc.into() }, unindexed })
     }
 }
 
