@@ -140,6 +140,46 @@ fn a_merge_joins_objects_and_counts_and_still_knows_every_request() {
     assert!(load(&mut c, pgid()).knows_request(&requests[0]));
 }
 
+/// Loads the PG without its purged snapshots, as if it had come to this OSD after they were purged.
+fn forget_purged_snaps(c: &mut Cluster) {
+    c.settle();
+    let (coll, oid) = (Coll::Pg(pgid()), GHObject::pgmeta(pgid().pgid));
+    let forget = os::Transaction { ops: vec![os::TxOp::OmapRm { coll, oid, keys: vec!["_purged".into()] }] };
+    c.hosts.get_mut(&0).expect("the host").live.apply(&forget).expect("the PG is there");
+    c.sync(0);
+    let pg = load(c, pgid());
+    c.hosts.get_mut(&0).expect("the host").pg = Some(pg);
+}
+
+#[test]
+fn a_merge_keeps_the_purged_snapshots_that_only_the_source_knew() {
+    for restarts in [false, true] {
+        let mut c = cluster();
+        let snap = c.make_snap();
+        c.remove_snap(snap);
+        c.settle();
+        c.prune_snaps();
+        c.settle();
+        let child = split(&mut c, 0);
+        forget_purged_snaps(&mut c);
+        merge(&mut c, child, true);
+        c.with_pg(0, Pg::activate_map);
+        c.settle();
+        if restarts {
+            c.kill(0);
+            c.start(&[0]);
+            c.settle();
+        }
+        // Leases of earlier intervals run out.
+        c.tick(Duration::from_secs(60));
+        c.snaps = vec![snap];
+        let tid = c.send_op(0, "o1", put("y"));
+        c.settle();
+        assert!(c.take_reply(tid).is_some_and(|reply| reply.starts_with("ok")), "restarts: {restarts}");
+        assert_eq!(c.family(0, "o1"), "head, 0 keys", "restarts: {restarts}");
+    }
+}
+
 #[test]
 fn a_copy_that_is_not_what_the_monitors_were_told_is_filled_again() {
     let mut c = cluster();
