@@ -69,6 +69,8 @@ pub(crate) struct PgCopy {
     pub past: PastIntervals,
     pub log: PgLog,
     pub missing: Missing,
+    /// Some of the snapshots that have left the map's queue since this copy was created.
+    pub recently_purged: types::IntervalSet,
     pub dirty: Dirty,
     pub persisted_epoch: Epoch,
     /// The sums in the stored `pg_info_t`.
@@ -99,8 +101,6 @@ pub(crate) struct PgCopy {
     pub backoffs: Backoffs,
     pub reads: Reads,
     pub snap_map: SnapMap,
-    /// Some of the snapshots that have left the map's queue since the PG was loaded.
-    pub recently_purged: types::IntervalSet,
     /// Pieces of objects that are being read, to be sent.
     pub pieces: PieceReads,
     /// Objects that are being put together in the temp collection.

@@ -16,7 +16,7 @@ use types::{GHObject, HObject, PgInfo, PgPool, SpgId};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, MergeReady, PgOutput};
-use crate::persist::Dirty;
+use crate::persist::{self, Dirty};
 use crate::pg::{Pg, Role};
 
 /// Whether a copy is complete, at the version that the monitors were told.
@@ -49,6 +49,8 @@ impl PgCopy {
             self.info.stats.stats_invalid |= source.info.stats.stats_invalid;
             // A snapshot is purged only if it is in both.
             self.info.purged_snaps.intersection_of(&source.info.purged_snaps);
+            // These are purged in the whole pool, but a copy knows only those since it was created.
+            self.recently_purged.union_of(&source.recently_purged);
             // Both had the same mapping since before the merge, so they have the same intervals.
             if self.past.is_empty() {
                 self.past = source.past;
@@ -69,6 +71,7 @@ impl PgCopy {
         }
         self.log.absorb(logs, self.info.last_update, env.cfg.pg_log_dups_tracked);
         self.missing.clear();
+        persist::write_purged(self.id, &self.recently_purged, &mut self.txn);
         self.dirty = Dirty { info: true, big: true, ..self.dirty };
     }
 

@@ -7,12 +7,14 @@
 //! | `_fastinfo` | `pg_fast_info_t`: what a write changes of it; counts if its version is newer |
 //! | `_biginfo` | `past_intervals` |
 //! | `_epoch` | the map epoch at which the PG stands (u32) |
+//! | `_purged` | the snapshots that left the map's queue last (`interval_set`); may be absent or incomplete |
 //! | `_deleting` | nothing; this copy is on its way out, and what is left of it is of no use |
 //! | `EPOCH.VERSION` | a log entry |
 //! | `dup_EPOCH.VERSION/REQUEST` | what is left of a trimmed one |
 //! | `missing/OBJECT` | the object (`hobject_t`) and a `pg_missing_item`; OBJECT is its encoding, so unique |
 //!
-//! (Ceph: PG::_prepare_write_info, PGLog::write_log_and_missing; the missing keys differ in their names.)
+//! (Ceph: PG::_prepare_write_info, PGLog::write_log_and_missing; the missing keys differ in their names, and Ceph has no
+//! `_purged`.)
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -22,8 +24,8 @@ use denc::{ByteStr, Decode, Decoder, Encoder, to_bytes};
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use sorted::SortedMap;
 use types::{
-    EVersion, Epoch, GHObject, HObject, LogDup, LogEntry, MissingItem, ObjectStatSum, PastIntervals, PgFastInfo,
-    PgInfo, SpgId, features,
+    EVersion, Epoch, GHObject, HObject, IntervalSet, LogDup, LogEntry, MissingItem, ObjectStatSum, PastIntervals,
+    PgFastInfo, PgInfo, SpgId, features,
 };
 
 use crate::log::{PgLog, dup_key, entry_key};
@@ -34,6 +36,7 @@ const INFO: &str = "_info";
 const FAST_INFO: &str = "_fastinfo";
 const BIG_INFO: &str = "_biginfo";
 const EPOCH: &str = "_epoch";
+const PURGED: &str = "_purged";
 const DELETING: &str = "_deleting";
 const DUP_PREFIX: &[u8] = b"dup_";
 const MISSING_PREFIX: &[u8] = b"missing/";
@@ -189,6 +192,15 @@ pub fn write_epoch(id: SpgId, epoch: Epoch, txn: &mut Transaction) {
     txn.push(TxOp::OmapSet { coll, oid, keys: [(EPOCH.into(), to_bytes(&epoch, features::ALL))].into() });
 }
 
+/// Stores the snapshots that were purged recently.
+pub fn write_purged(id: SpgId, snaps: &IntervalSet, txn: &mut Transaction) {
+    if snaps.is_empty() {
+        return;
+    }
+    let (coll, oid) = pgmeta(id);
+    txn.push(TxOp::OmapSet { coll, oid, keys: [(PURGED.into(), to_bytes(snaps, features::ALL))].into() });
+}
+
 /// What was stored.
 #[derive(Debug)]
 pub struct Stored {
@@ -198,6 +210,7 @@ pub struct Stored {
     pub past: PastIntervals,
     pub log: PgLog,
     pub missing: Missing,
+    pub recently_purged: IntervalSet,
 }
 
 pub fn read_epoch(id: SpgId, store: &dyn ObjectRead) -> Result<Epoch, LoadError> {
@@ -244,6 +257,9 @@ pub fn read(id: SpgId, store: &dyn ObjectRead) -> Result<Stored, LoadError> {
         }
     }
     let deleting = named.contains_key(DELETING.as_bytes());
+    // The PG can do without them.
+    let recently_purged =
+        named.remove(PURGED.as_bytes()).and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default();
     let mut take = |key: &'static str| named.remove(key.as_bytes()).ok_or(LoadError::Corrupt(id, key));
     let mut info: PgInfo = decode(id, INFO, take(INFO)?)?;
     if let Ok(raw) = take(FAST_INFO) {
@@ -258,7 +274,7 @@ pub fn read(id: SpgId, store: &dyn ObjectRead) -> Result<Stored, LoadError> {
         return Err(LoadError::Corrupt(id, "the log"));
     }
     let log = PgLog::new(info.log_tail, info.last_update, entries, dups);
-    Ok(Stored { deleting, epoch, info, past, log, missing: Missing::from_items(missing) })
+    Ok(Stored { deleting, epoch, info, past, log, missing: Missing::from_items(missing), recently_purged })
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::object::Lock;
 use crate::ops::{self, TrimError};
+use crate::persist;
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::snap_map;
@@ -156,6 +157,7 @@ impl PgCopy {
             self.recently_purged.erase(0, first + len);
         }
         self.recently_purged.union_of(purged);
+        persist::write_purged(self.id, &self.recently_purged, &mut self.txn);
     }
 
     /// Removes from the snapshots of a new write those that [`Self::note_purged_snaps`] has seen.

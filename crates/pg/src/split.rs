@@ -13,7 +13,7 @@ use types::{GHObject, HObject, ObjectStatSum, PgInfo, SpgId};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
-use crate::persist::Dirty;
+use crate::persist::{self, Dirty};
 use crate::pg::{Pg, Role};
 
 /// The statistics of a PG that was split or merged are estimates.
@@ -92,6 +92,7 @@ impl PgCopy {
         child.missing = self.missing.split_off(belongs);
         child.past = self.past.clone();
         child.recently_purged = self.recently_purged.clone();
+        persist::write_purged(id, &child.recently_purged, &mut child.txn);
         child.info.last_complete = child.complete_to();
         if child.ua.acting_primary != self.ua.acting_primary {
             child.info.history.same_primary_since = self.map.epoch;
