@@ -97,6 +97,28 @@ def metadata_is_on_a_faster_disk(d: Deployment) -> None:
     assert f"{fast}p1 is free" in said, said
 
 
+def a_faster_disk_is_given_up(d: Deployment) -> None:
+    if not d.net.disks:
+        return print("  without loop devices, there are no disks")
+    host = d.hosts[0]
+    db, wal, old, new = (d.disk(host, f"/dev/given-up-{name}") for name in ("db", "wal", "old", "new"))
+    before = set(d.osds(host))
+    host.spirula("disk", "add", old, "--db", db, "--wal", wal)
+    [osd] = set(d.osds(host)) - before
+    d.wait_clean()
+    line = host.refused("disk", "replace", f"osd.{osd}", old, "--no-db")
+    assert "needs its block.db" in line, line
+    # The second time, nothing is left to do.
+    for _ in range(2):
+        host.spirula("disk", "replace", f"osd.{osd}", new, "--no-db")
+        d.wait_clean()
+    files = host.ok("ls", f"/var/lib/ceph/osd/ceph-{osd}").split()
+    assert "block.wal" in files and "block.db" not in files, files
+    host.spirula("disk", "rm", f"osd.{osd}")
+    for device in db, old:
+        host.spirula("store", "wipe", device, "--yes")
+
+
 def disks_with_contents_are_refused(d: Deployment) -> None:
     """What is on them is said, and stays."""
     if not d.net.disks:

@@ -418,6 +418,7 @@ STEPS = [
     changes.a_disk_moves_to_another_host,
     changes.a_replaced_disk_does_not_come_back,
     changes.metadata_is_on_a_faster_disk,
+    changes.a_faster_disk_is_given_up,
     changes.disks_with_contents_are_refused,
     changes.disks_are_replaced_on_all_hosts_at_once,
     changes.hosts_are_stopped_at_once,

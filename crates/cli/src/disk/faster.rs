@@ -203,4 +203,35 @@ mod tests {
         let _ = fs::remove_dir_all(&data);
         assert_eq!((without_link, with_link), (None, Some(found[1..].to_vec())));
     }
+
+    #[test]
+    fn a_device_that_was_given_up_is_not_used_again_but_one_whose_link_is_lost_is() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-given-up-{}", std::process::id()));
+        let data = lab.join("osd");
+        fs::create_dir_all(&data).expect("a temporary folder");
+        let [block, db] = ["disk", "ssd"].map(|name| {
+            fs::File::create(lab.join(name)).and_then(|file| file.set_len(100 << 20)).expect("there is space");
+            lab.join(name)
+        });
+        let [old, new] = [1, 2].map(|byte| types::Uuid::from_random([byte; 16]));
+        let devices = store::DevicePaths { block, db: Some(db.clone()), wal: None };
+        store::Store::mkfs_on(&devices, &data, old, [].into()).expect("they are empty");
+        fs::remove_file(data.join("block.db")).expect("it is linked");
+        let used = [old, new].map(|uuid| {
+            fs::write(data.join("uuid"), format!("{uuid}\n")).expect("there is space");
+            in_use(&data, vec![(Role::Db, db.clone())]).ok().map(|found| found.len())
+        });
+        let _ = fs::remove_dir_all(&lab);
+        assert_eq!(used, [Some(1), Some(0)]);
+    }
+
+    #[test]
+    fn replace_can_give_up_a_device_but_not_name_it_as_well() {
+        use clap::Parser;
+        let is_accepted = |options: &str| {
+            crate::args::Cli::try_parse_from(format!("spirula disk replace osd.3 disk {options}").split(' ')).is_ok()
+        };
+        assert_eq!(["--no-db", "--no-db --no-wal", "--no-wal --db ssd"].map(is_accepted), [true; 3]);
+        assert_eq!(["--no-db --db ssd", "--no-wal --wal ssd"].map(is_accepted), [false; 2]);
+    }
 }
