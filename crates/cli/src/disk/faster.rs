@@ -93,11 +93,11 @@ fn is_of(found: &Identity, dir: &ClusterDir, osd: Option<i32>) -> bool {
 }
 
 /// Those that an OSD had before its disk was replaced. They are of no use without that. `is_unfinished`: the replacement was
-/// interrupted, perhaps after it had erased them.
+/// interrupted, perhaps after it had erased them. The `unwanted` kinds are left out.
 ///
 /// # Errors
 /// If there are several for one purpose.
-pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool) -> Result<Faster> {
+pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool, unwanted: &[Role]) -> Result<Faster> {
     let is_its = |device: PathBuf| {
         let found = store::identify(&device).filter(|found| is_of(found, dir, Some(osd)))?;
         Some((found.role, device))
@@ -107,11 +107,21 @@ pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool) -> Result
     if is_unfinished {
         found.extend(erased(&data));
     }
+    found.retain(|(role, _)| !unwanted.contains(role));
     in_use(&data, found)
+}
+
+/// Whether a device is from an earlier store than that in an OSD's folder, which has no device for this purpose.
+fn is_retired(data: &Path, role: Role, device: &Path) -> bool {
+    let Ok(uuid) = fs::read_to_string(data.join("uuid")) else { return false };
+    store::is_linked(data)
+        && !data.join(role.link()).is_symlink()
+        && store::identify(device).is_some_and(|found| found.uuid.to_string() != uuid.trim())
 }
 
 /// One device for each purpose: the only one, or that which the OSD's folder links to. Others were retired earlier.
 fn in_use(data: &Path, mut found: Faster) -> Result<Faster> {
+    found.retain(|(role, device)| !is_retired(data, *role, device));
     let is_linked = |(role, device): &(Role, PathBuf)| is_same(device, &data.join(role.link()));
     let linked: Vec<Role> = found.iter().filter(|one| is_linked(one)).map(|(role, _)| *role).collect();
     found.retain(|one| is_linked(one) || !linked.contains(&one.0));

@@ -11,6 +11,7 @@ mod scan;
 use anyhow::{Result, bail};
 use clap::Subcommand;
 use serde_json::Value;
+use store::Role;
 
 pub(crate) use self::add::other_host;
 use self::faster::FasterArgs;
@@ -41,7 +42,7 @@ pub enum DiskCommand {
     },
     /// Replace the disk of an OSD: it keeps its number, and its data is copied from other OSDs
     ///
-    /// Without --db and --wal, it keeps the devices that it has for metadata and log.
+    /// Without --db and --wal, it keeps the devices that it has for metadata and log, unless they are dead.
     Replace {
         /// The OSD with the old disk, such as osd.3
         osd: String,
@@ -49,6 +50,12 @@ pub enum DiskCommand {
         place: String,
         #[command(flatten)]
         faster: FasterArgs,
+        /// Give up its device for metadata
+        #[arg(long, conflicts_with = "db")]
+        no_db: bool,
+        /// Give up its device for the log
+        #[arg(long, conflicts_with = "wal")]
+        no_wal: bool,
         /// Although data becomes unavailable
         #[arg(long)]
         force: bool,
@@ -82,8 +89,10 @@ pub fn run(command: &DiskCommand) -> Result<()> {
             }
             places.iter().try_for_each(|place| add::add(&dir, place, faster.clone()))
         }
-        DiskCommand::Replace { osd, place, faster, force, root } => {
-            replace::replace(&root.member()?, osd, place, faster.devices()?, *force)
+        DiskCommand::Replace { osd, place, faster, no_db, no_wal, force, root } => {
+            let unwanted: Vec<Role> =
+                [no_db.then_some(Role::Db), no_wal.then_some(Role::Wal)].into_iter().flatten().collect();
+            replace::replace(&root.member()?, osd, place, faster.devices()?, &unwanted, *force)
         }
         DiskCommand::Rm { osd, force, root } => remove::rm(&root.member()?, osd, *force),
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
+use store::Role;
 use types::Uuid;
 
 use super::add::{is_up, make, number_of, other_host, refuse_old_data};
@@ -25,18 +26,34 @@ pub(super) const PEERING_TIMEOUT: Duration = Duration::from_secs(10);
 /// For primaries to say where unfound objects may be.
 const PG_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn replace(dir: &ClusterDir, osd: &str, place: &str, faster: Faster, force: bool) -> Result<()> {
+/// `unwanted`: the kinds of faster device that the new disk does not take over from the old one.
+pub(super) fn replace(
+    dir: &ClusterDir,
+    osd: &str,
+    place: &str,
+    faster: Faster,
+    unwanted: &[Role],
+    force: bool,
+) -> Result<()> {
     let daemon: Daemon = osd.parse()?;
     let Daemon::Osd(id) = daemon else { bail!("{osd} is not an OSD") };
     interrupt::catch();
-    let replaced = replace_in_turn(dir, &daemon, id, place, faster, force);
+    let replaced = replace_in_turn(dir, &daemon, id, place, faster, unwanted, force);
     if replaced.is_err() && interrupt::is_interrupted() {
         bail!("interrupted; the same command continues");
     }
     replaced
 }
 
-fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster: Faster, force: bool) -> Result<()> {
+fn replace_in_turn(
+    dir: &ClusterDir,
+    osd: &Daemon,
+    id: i32,
+    place: &str,
+    faster: Faster,
+    unwanted: &[Role],
+    force: bool,
+) -> Result<()> {
     let _lock = lock::take(dir, "disk-replace")?;
     check_folder(dir, osd)?;
     let mut cluster = Cluster::open(dir)?;
@@ -48,12 +65,20 @@ fn replace_in_turn(dir: &ClusterDir, osd: &Daemon, id: i32, place: &str, faster:
         bail!("{osd} cannot be replaced now: {why}; nothing was changed; --force replaces it nevertheless");
     }
     let inherits = faster.is_empty() && !Path::new(place).is_dir();
-    let faster = if inherits { faster::left_by(dir, id, is_unfinished(dir, place, id))? } else { faster };
+    let faster = if inherits { faster::left_by(dir, id, is_unfinished(dir, place, id), unwanted)? } else { faster };
     let mut new = Place::prepare(dir, place, faster, Some(id))?;
     if let Some(other) = new.number.or(new.osd).filter(|other| *other != id) {
         bail!("{place} is not free: it holds the data of osd.{other}; nothing was changed");
     }
     refuse_old_data(&mut cluster, place, &new)?;
+    let is_linked = |role: &&Role| dir.data(osd).join(role.link()).is_symlink();
+    if let Some(role) = unwanted.iter().find(is_linked).filter(|_| new.number.is_some()) {
+        bail!(
+            "the store on {place} needs its {}; nothing was changed; if all PGs are active without {osd} and no object is \
+             unfound, `spirula store wipe {place} --yes` erases it, and the same command makes a new one",
+            role.link()
+        );
+    }
     if let Some(other) = number_of(&mut cluster, &new.uuid)?.filter(|other| *other != id) {
         bail!("{place} was being added as osd.{other}: `spirula disk add {place}` completes that; nothing was changed");
     }
