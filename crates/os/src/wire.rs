@@ -255,6 +255,7 @@ impl Transaction {
     fn encode_without(&self, left_out_min: usize, e: &mut Encoder) -> Vec<(usize, &Bytes)> {
         let copied = self.ops.iter().map(|op| match op {
             TxOp::Write { data, .. } if data.len() < left_out_min => data.len(),
+            TxOp::SetAttrs { attrs, .. } => attrs.values().map(Bytes::len).sum(),
             _ => 0,
         });
         e.reserve(BESIDE_DATA + copied.sum::<usize>());

@@ -89,13 +89,14 @@ impl Encode for Owners {
 
 impl Decode for Owners {
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
-        let mut owners = Self::default();
+        let (mut owners, mut all) = (Self::default(), 0);
         while !d.is_empty() {
             let (further, set) = (d.u32()?, u128::from(d.u64()?) | u128::from(d.u64()?) << 64);
-            if further == 0 || set == 0 || owners.blocks() & set != 0 || owners.0.contains_key(&further) {
+            if further == 0 || set == 0 || all & set != 0 || owners.0.contains_key(&further) {
                 return Err(DecodeError::Invalid { what: "owners of blocks", value: further.into() });
             }
             owners.put(further, set);
+            all |= set;
         }
         Ok(owners)
     }

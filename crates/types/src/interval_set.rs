@@ -121,14 +121,15 @@ impl IntervalSet {
     }
 
     pub fn intersection_of(&mut self, other: &Self) {
-        let mut out = Self::default();
+        let mut out = Vec::new();
         for (s, l) in self.iter() {
+            // No two of these touch each other, because no two intervals of either set do.
             for (os, ol) in &other.0[other.overlapping(s, s + l)] {
                 let from = s.max(*os);
-                out.insert(from, (s + l).min(os + ol) - from);
+                out.push((from, (s + l).min(os + ol) - from));
             }
         }
-        *self = out;
+        self.0 = out;
     }
 
     /// The `n` smallest elements, to process a set in portions.
