@@ -467,7 +467,7 @@ impl ObjectRead for MemStore {
         Ok(self.object(coll, oid).map(|o| o.extents(off, len)).unwrap_or_default())
     }
 
-    /// Finds all equal pages. A real store knows only those that were cloned.
+    /// Finds all equal pages. A real store knows only those that were cloned. An unreadable page is shared with nothing.
     fn shared_ranges(
         &self,
         coll: Coll,
@@ -477,7 +477,8 @@ impl ObjectRead for MemStore {
     ) -> Result<Vec<IntervalSet>, ReadError> {
         let mut found = vec![IntervalSet::new(); others.len()];
         let Some(object) = self.object(coll, oid) else { return Ok(found) };
-        for i in crate::blocks_touched(wanted, object.size).filter(|i| object.pages.contains_key(i)) {
+        let is_readable = |i: &u64| !object.data_unreadable && !object.bad_pages.contains(i);
+        for i in crate::blocks_touched(wanted, object.size).filter(|i| object.pages.contains_key(i) && is_readable(i)) {
             let has_page = |other| {
                 self.object(coll, other).is_some_and(|o| i < o.size / PAGE && o.pages.get(&i) == object.pages.get(&i))
             };

@@ -18,7 +18,7 @@ pub fn crc32c(seed: u32, data: &[u8]) -> u32 {
 ///
 /// The checksum is linear: another seed changes it by the seeds' difference, shifted past the data. The crate can combine
 /// checksums too, but builds its tables at each call.
-pub(crate) fn crc32c_continued(seed: u32, crc: u32, len: usize) -> u32 {
+pub fn crc32c_continued(seed: u32, crc: u32, len: usize) -> u32 {
     let shifts = BYTE_SHIFTS.iter().enumerate().filter(|(bit, _)| (len as u64 >> bit) & 1 == 1);
     crc ^ shifts.fold(!seed, |difference, (_, shift)| multiply(difference, *shift))
 }

@@ -52,7 +52,7 @@ pub mod units;
 pub mod version;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};
-pub use crc::crc32c;
+pub use crc::{crc32c, crc32c_continued};
 pub use data_segment::{DataSegment, KnownCrcs};
 pub use dumps::pg_autoscale_mode_name;
 pub use error_chain::error_chain;

@@ -29,6 +29,7 @@ mod config;
 mod differences;
 mod finish;
 mod keep_copy;
+mod member_read;
 mod pace;
 mod rebuild_snapset;
 mod repair;

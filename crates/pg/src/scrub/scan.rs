@@ -1,8 +1,9 @@
 //! Builds the scrub map of a range on one member: its objects with their attributes and, for a deep scrub, the digests of
 //! their data and omap (Ceph: `PGBackend::be_scan_list`, `ReplicatedBackend::be_deep_scrub`).
 //!
-//! Data is read asynchronously, a few objects at a time, so that a slow disk delays only the scan. Omaps are read a batch
-//! per step. Read errors are recorded in the map and logged.
+//! Data is read asynchronously, a few objects at a time, so that a slow disk delays only the scan. The members of a family
+//! are read one after the other, so that what they share is read once. Omaps are read a batch per step. Read errors are
+//! recorded in the map and logged.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,6 +13,7 @@ use node::{Level, Token};
 use os::{Coll, ReadError};
 use types::{EVersion, GHObject, HObject, ScrubMap, ScrubObject, crc32c};
 
+use super::member_read::MemberRead;
 use crate::env::{Env, PgOutput};
 
 /// The result of a read that the PG requested.
@@ -50,6 +52,10 @@ pub(crate) struct Scan {
     cursor: Option<GHObject>,
     listed: VecDeque<HObject>,
     reading: BTreeMap<Token, Reading>,
+    /// The member of a family that is being read, with offset and length of its pending reads, …
+    member: Option<(MemberRead, BTreeMap<Token, (u64, u64)>)>,
+    /// … and the last one that could be read.
+    last_member: Option<MemberRead>,
     omap: VecDeque<OmapWalk>,
     map: ScrubMap,
     /// The objects could not be listed completely, so the map cannot show which are missing.
@@ -65,6 +71,8 @@ impl Scan {
             cursor: Some(GHObject::from(start.clone())),
             listed: VecDeque::new(),
             reading: BTreeMap::new(),
+            member: None,
+            last_member: None,
             omap: VecDeque::new(),
             map: ScrubMap { valid_through: at, ..ScrubMap::default() },
             failed: false,
@@ -72,7 +80,8 @@ impl Scan {
     }
 
     pub fn is_done(&self) -> bool {
-        self.cursor.is_none() && self.listed.is_empty() && self.reading.is_empty() && self.omap.is_empty()
+        let is_reading = !self.reading.is_empty() || self.member.is_some();
+        self.cursor.is_none() && self.listed.is_empty() && !is_reading && self.omap.is_empty()
     }
 
     /// `None` if the objects could not be listed.
@@ -82,8 +91,11 @@ impl Scan {
 
     /// Whether [`Self::step`] has anything to do now.
     pub fn is_runnable(&self) -> bool {
-        let may_read = self.reading.len() < READS_MAX;
-        !self.omap.is_empty() || may_read && (!self.listed.is_empty() || self.cursor.is_some())
+        !self.omap.is_empty() || self.may_read() && (!self.listed.is_empty() || self.cursor.is_some())
+    }
+
+    fn may_read(&self) -> bool {
+        self.reading.len() < READS_MAX && self.member.is_none()
     }
 
     pub fn step(&mut self, env: &mut Env) {
@@ -91,13 +103,18 @@ impl Scan {
             self.walk_omap(env, walk);
         }
         for _ in 0..STEP_MAX {
-            if self.reading.len() >= READS_MAX {
+            if !self.may_read() {
                 return;
             }
             let Some(soid) = self.listed.pop_front() else {
                 return self.list(env);
             };
-            self.read_attrs(env, soid);
+            let Some(size) = self.read_attrs(env, &soid).filter(|_| self.deep) else { continue };
+            match MemberRead::new(env.store, self.coll, &soid, size, self.last_member.as_ref()) {
+                // Finding the shared blocks was enough work for one step.
+                Some(member) => return self.read_member(env, member, BTreeMap::new()),
+                None => self.read_next(env, Reading { soid, off: 0, crc: u32::MAX }),
+            }
         }
     }
 
@@ -116,7 +133,8 @@ impl Scan {
         }
     }
 
-    fn read_attrs(&mut self, env: &mut Env, soid: HObject) {
+    /// Returns the object's size, if it can be read.
+    fn read_attrs(&mut self, env: &mut Env, soid: &HObject) -> Option<u64> {
         let oid = GHObject::from(soid.clone());
         let found = env.store.stat(self.coll, &oid).and_then(|stat| match stat {
             Some(stat) => Ok(env.store.attrs(self.coll, &oid)?.map(|attrs| (stat.size, attrs))),
@@ -125,15 +143,14 @@ impl Scan {
         match found {
             Ok(Some((size, attrs))) => {
                 self.map.objects.insert(soid.clone(), ScrubObject { size, attrs, ..ScrubObject::default() });
-                if self.deep {
-                    self.read_next(env, Reading { soid, off: 0, crc: u32::MAX });
-                }
+                Some(size)
             }
             // It has been deleted meanwhile.
-            Ok(None) => (),
+            Ok(None) => None,
             Err(e) => {
-                log_read_error(env, self.coll, &soid, &e);
-                self.map.objects.insert(soid, ScrubObject { stat_error: true, ..ScrubObject::default() });
+                log_read_error(env, self.coll, soid, &e);
+                self.map.objects.insert(soid.clone(), ScrubObject { stat_error: true, ..ScrubObject::default() });
+                None
             }
         }
     }
@@ -142,21 +159,43 @@ impl Scan {
     fn read_next(&mut self, env: &mut Env, r: Reading) {
         let Some(size) = self.map.objects.get(&r.soid).map(|o| o.size) else { return };
         if r.off >= size {
-            if let Some(o) = self.map.objects.get_mut(&r.soid) {
-                (o.digest, o.digest_present) = (r.crc, true);
-            }
-            return self.omap.push_back(OmapWalk { soid: r.soid, after: None, crc: u32::MAX });
+            return self.data_done(r.soid, r.crc);
         }
-        let token = env.tokens.next();
-        let len = env.cfg.scrub.deep_stride.max(READ_MIN).min(size - r.off);
-        let oid = r.soid.clone().into();
-        env.out.push(PgOutput::Read { token, coll: self.coll, oid, off: r.off, len, fresh: true });
+        let token = self.request(env, &r.soid, r.off, stride(env).min(size - r.off));
         self.reading.insert(token, r);
+    }
+
+    /// The same for a member of a family.
+    fn read_member(&mut self, env: &mut Env, mut member: MemberRead, mut pending: BTreeMap<Token, (u64, u64)>) {
+        if let Some(digest) = member.digest() {
+            self.data_done(member.soid.clone(), digest);
+            self.last_member = Some(member);
+            return;
+        }
+        while pending.len() < READS_MAX
+            && let Some((off, len)) = member.next_range(stride(env))
+        {
+            pending.insert(self.request(env, &member.soid, off, len), (off, len));
+        }
+        self.member = Some((member, pending));
+    }
+
+    fn request(&self, env: &mut Env, soid: &HObject, off: u64, len: u64) -> Token {
+        let token = env.tokens.next();
+        env.out.push(PgOutput::Read { token, coll: self.coll, oid: soid.clone().into(), off, len, fresh: true });
+        token
+    }
+
+    fn data_done(&mut self, soid: HObject, digest: u32) {
+        if let Some(o) = self.map.objects.get_mut(&soid) {
+            (o.digest, o.digest_present) = (digest, true);
+        }
+        self.omap.push_back(OmapWalk { soid, after: None, crc: u32::MAX });
     }
 
     /// Handles a completed read. False if it was not one of this scan.
     pub fn read_done(&mut self, env: &mut Env, token: Token, result: &ReadResult) -> bool {
-        let Some(mut r) = self.reading.remove(&token) else { return false };
+        let Some(mut r) = self.reading.remove(&token) else { return self.member_read_done(env, token, result) };
         match result {
             Ok(Some(data)) if !data.is_empty() => {
                 r.crc = crc32c(r.crc, data);
@@ -168,6 +207,23 @@ impl Scan {
                 self.map.objects.remove(&r.soid);
             }
             Err(e) => self.unreadable(env, &r.soid, e),
+        }
+        true
+    }
+
+    fn member_read_done(&mut self, env: &mut Env, token: Token, result: &ReadResult) -> bool {
+        let Some((off, len)) = self.member.as_mut().and_then(|(_, pending)| pending.remove(&token)) else {
+            return false;
+        };
+        let (mut member, pending) = self.member.take().expect("it had the read");
+        match result {
+            Ok(Some(data)) if data.len() as u64 == len => {
+                member.add(off, data);
+                self.read_member(env, member, pending);
+            }
+            // It has been deleted or truncated meanwhile.
+            Ok(_) => drop(self.map.objects.remove(&member.soid)),
+            Err(e) => self.unreadable(env, &member.soid, e),
         }
         true
     }
@@ -215,6 +271,11 @@ impl Scan {
         walk.after = pairs.into_iter().next_back().map(|(k, _)| k);
         Ok(more && walk.after.is_some())
     }
+}
+
+/// The size of a read.
+fn stride(env: &Env) -> u64 {
+    env.cfg.scrub.deep_stride.max(READ_MIN)
 }
 
 /// An omap's digest covers its header, and then each pair in order.

@@ -250,6 +250,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             let (objects, _) = store.list(os::Coll::Temp(c.pgid), &types::GHObject::min(), usize::MAX).unwrap();
             return Some(objects.len().to_string());
         }
+        ["read"] => return Some(format!("{} KiB", std::mem::take(&mut c.bytes_read) >> 10)),
         ["sent"] => return Some(format!("{} bytes", std::mem::take(&mut c.pushed))),
         // The same again clears it.
         ["full", ..] => {

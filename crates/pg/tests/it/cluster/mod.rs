@@ -112,6 +112,8 @@ pub struct Cluster {
     copied: Vec<Message>,
     /// Bytes of data in pushes.
     pub pushed: usize,
+    /// Bytes of data that PGs have had read.
+    pub bytes_read: u64,
     /// An OSD that confirms its activation as older versions do.
     pub older: Option<OsdId>,
     /// The sources of copies do not answer, as if they were in a PG that is down.
@@ -184,6 +186,7 @@ impl Cluster {
             asked: BTreeMap::new(),
             copied: Vec::new(),
             pushed: 0,
+            bytes_read: 0,
             older: None,
             sources_are_down: false,
             most_keys_removed: 0,
@@ -593,6 +596,7 @@ impl Cluster {
             }
             let (token, coll, oid, off, len) = read;
             let result = host.live.read(coll, &oid, off, len);
+            self.bytes_read += len;
             self.with_pg(osd, |pg, env| pg.read_done(env, token, result));
             any = true;
         }

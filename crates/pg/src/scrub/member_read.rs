@@ -1,0 +1,139 @@
+//! Computes the digest of a clone or its head without reading the blocks that it shares with the member before it.
+//!
+//! Unlike Ceph, which reads each clone in full: an image with a hundred snapshots would be read a hundred times. Only the
+//! store says what is shared, never the snapset, which may be wrong.
+
+use std::ops::RangeInclusive;
+
+use os::{BLOCK, Coll, ObjectRead};
+use types::{HObject, IntervalSet, crc32c, crc32c_continued};
+
+/// Members are read one after the other, which would slow down small ones. For larger ones, the store and the digest would
+/// take too long in one step.
+const SIZES: RangeInclusive<u64> = 32 << 10..=128 << 20;
+
+/// A member of a family whose data is being read, or has been.
+#[derive(Debug)]
+pub(super) struct MemberRead {
+    pub soid: HObject,
+    size: u64,
+    /// For each block, with all ones as the seed.
+    crcs: Vec<u32>,
+    unrequested: IntervalSet,
+    /// The bytes whose checksums are not known yet.
+    left: u64,
+}
+
+impl MemberRead {
+    /// `before` is the last member that was read completely, of any family. `None` if the object is better read by itself.
+    pub fn new(store: &dyn ObjectRead, coll: Coll, soid: &HObject, size: u64, before: Option<&Self>) -> Option<Self> {
+        let before = before.filter(|before| before.soid.is_same_family(soid));
+        if !SIZES.contains(&size) || !soid.is_snap() && before.is_none() {
+            return None;
+        }
+        let mut crcs = vec![0; size.div_ceil(BLOCK) as usize];
+        let mut unrequested = IntervalSet::from_iter([(0, size)]);
+        if let Some(before) = before {
+            let whole_blocks = IntervalSet::from_iter([(0, size.min(before.size) / BLOCK * BLOCK)]);
+            let shared = store.shared_ranges(coll, &soid.clone().into(), &whole_blocks, &[before.soid.clone().into()]);
+            // After an error, everything is read, and the reads report it.
+            for (off, len) in shared.iter().flatten().flat_map(IntervalSet::iter) {
+                let blocks = (off / BLOCK) as usize..((off + len) / BLOCK) as usize;
+                crcs[blocks.clone()].copy_from_slice(&before.crcs[blocks]);
+                unrequested.erase(off, len);
+            }
+        }
+        Some(Self { soid: soid.clone(), size, crcs, left: unrequested.size(), unrequested })
+    }
+
+    /// Offset and length of the next read, of about `len_max` bytes at most.
+    pub fn next_range(&mut self, len_max: u64) -> Option<(u64, u64)> {
+        let (off, len) = self.unrequested.iter().next()?;
+        let len = len.min(len_max.min(self.size).next_multiple_of(BLOCK));
+        self.unrequested.erase(off, len);
+        Some((off, len))
+    }
+
+    /// Adds the data of a range that [`Self::next_range`] has returned.
+    pub fn add(&mut self, off: u64, data: &[u8]) {
+        for (crc, block) in self.crcs[(off / BLOCK) as usize..].iter_mut().zip(data.chunks(BLOCK as usize)) {
+            *crc = crc32c(u32::MAX, block);
+        }
+        self.left -= data.len() as u64;
+    }
+
+    /// `None` until all data has been added.
+    pub fn digest(&self) -> Option<u32> {
+        let lens = (0..self.size).step_by(BLOCK as usize).map(|off| BLOCK.min(self.size - off) as usize);
+        let blocks = self.crcs.iter().zip(lens);
+        (self.left == 0).then(|| blocks.fold(u32::MAX, |digest, (crc, len)| crc32c_continued(digest, *crc, len)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use os::{MemStore, Transaction, TxOp};
+    use types::{GHObject, SNAP_HEAD};
+
+    use super::*;
+
+    const COLL: Coll = Coll::Meta;
+    const SIZE: u64 = 40 * BLOCK + 100;
+
+    fn member(snap: u64) -> HObject {
+        HObject { oid: "o".into(), snap, ..HObject::default() }
+    }
+
+    fn write(off: u64, len: u64) -> TxOp {
+        let data = (0..len).map(|i| (1 + off + i + i / 251) as u8).collect();
+        TxOp::Write { coll: COLL, oid: member(SNAP_HEAD).into(), off, data, fadvise: 0 }
+    }
+
+    /// Clone 1, and a head that differs from it by `change`.
+    fn family(change: Option<TxOp>) -> MemStore {
+        let clone = TxOp::Clone { coll: COLL, oid: member(SNAP_HEAD).into(), dest: member(1).into() };
+        let ops = [TxOp::MkColl { coll: COLL, bits: 0 }, write(0, SIZE), clone].into_iter().chain(change).collect();
+        let mut store = MemStore::new();
+        store.apply(&Transaction { ops }).unwrap();
+        store
+    }
+
+    /// Reads a member, the last range first, and checks its digest. Also returns how many bytes were read.
+    fn read(store: &MemStore, snap: u64, before: Option<&MemberRead>) -> (MemberRead, u64) {
+        let oid = GHObject::from(member(snap));
+        let whole = store.read(COLL, &oid, 0, u64::MAX).unwrap().unwrap();
+        let mut read = MemberRead::new(store, COLL, &oid.hobj, whole.len() as u64, before).unwrap();
+        let ranges: Vec<_> = std::iter::from_fn(|| read.next_range(10_000)).collect();
+        for (off, len) in ranges.iter().rev() {
+            assert_eq!(read.digest(), None);
+            read.add(*off, &whole[*off as usize..][..*len as usize]);
+        }
+        assert_eq!(read.digest(), Some(crc32c(u32::MAX, &whole)));
+        (read, ranges.iter().map(|(_, len)| len).sum())
+    }
+
+    #[test]
+    fn a_member_has_the_digest_of_all_its_data_although_only_its_own_blocks_are_read() {
+        let (coll, oid) = (COLL, GHObject::from(member(SNAP_HEAD)));
+        for (change, bytes) in [
+            (None, 100),
+            (Some(write(BLOCK + 7, BLOCK)), 2 * BLOCK + 100),
+            (Some(write(SIZE, 2 * BLOCK)), 2 * BLOCK + 100),
+            (Some(TxOp::Zero { coll, oid: oid.clone(), off: 0, len: 3 * BLOCK }), 3 * BLOCK + 100),
+            (Some(TxOp::Truncate { coll, oid: oid.clone(), size: 20 * BLOCK + 5 }), 5),
+            (Some(TxOp::Truncate { coll, oid: oid.clone(), size: 20 * BLOCK }), 0),
+        ] {
+            let store = family(change.clone());
+            let (clone, first) = read(&store, 1, None);
+            assert_eq!((first, read(&store, SNAP_HEAD, Some(&clone)).1), (SIZE, bytes), "{change:?}");
+        }
+    }
+
+    #[test]
+    fn an_object_without_clones_is_read_by_itself() {
+        let store = family(None);
+        let (clone, _) = read(&store, 1, None);
+        let other = HObject { oid: "other".into(), ..member(SNAP_HEAD) };
+        assert!(MemberRead::new(&store, COLL, &other, SIZE, Some(&clone)).is_none());
+    }
+}
