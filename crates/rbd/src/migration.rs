@@ -482,6 +482,7 @@ pub(crate) mod tests {
 
     use bytes::Bytes;
     use sorted::SortedMap;
+    use types::SnapContext;
     use types::errno::ECANCELED;
 
     use super::*;
@@ -664,6 +665,115 @@ pub(crate) mod tests {
     fn a_migration_can_change_the_object_size() {
         (1..7).for_each(|seed| play(seed, &small(), 14, false));
         (1..7).for_each(|seed| play(seed, &CreateOptions { order: 13, ..small() }, 12, false));
+    }
+
+    #[test]
+    fn a_migration_writes_only_what_has_changed_between_snapshots() {
+        const SIZE: u64 = 1 << 20;
+        let fake = Arc::new(Fake::default());
+        let (from, to) = (fake.pool(10), fake.pool(11).other(OTHER_POOL, ByteStr::default()));
+        let options = CreateOptions { order: 20, ..small() };
+        create(&from, NAME, SIZE, &options).expect("created");
+        let image = Writer::open(&from, NAME).expect("open");
+        image.write(0, &vec![1; SIZE as usize].into()).expect("written");
+        for n in 0..20 {
+            image.snap_create(&format!("snap{n}"), Quiesce::Skip).expect("a snapshot");
+            image.write(n * 12 * 4096, &vec![2; 4096].into()).expect("written");
+        }
+        drop(image);
+        let expected = all_contents(&from);
+        let migration = prepare(&from, &to, &options, None);
+        let before = fake.written_bytes();
+        migration.execute(&quiet).expect("copied");
+        assert_eq!(fake.written_bytes() - before, SIZE + 20 * 4096);
+        check(&to, &expected, "executed");
+    }
+
+    /// The contents of the image and its snapshots.
+    fn all_contents(pool: &Pool) -> BTreeMap<String, Vec<u8>> {
+        let open = || Image::open(pool, NAME).expect("open");
+        let of_snap = |name: &str| (name.to_owned(), contents(&open().at_snap(name).expect("the snapshot")));
+        let header = open().header().expect("a header");
+        header.snaps.values().map(|snap| of_snap(&snap.name)).chain([(String::new(), contents(&open()))]).collect()
+    }
+
+    /// Writes, discards, resizes and rolls back at random, and creates and removes snapshots.
+    fn make_history(image: &Image, random: &mut Random) {
+        let mut snaps: Vec<String> = Vec::new();
+        for step in 0..60_u8 {
+            let header = image.header().expect("a header");
+            let (size, object) = (header.size, header.layout.object_size());
+            let at = random.below(size);
+            let len_max = [100, 3 * 4096, 2 * object][random.below(3) as usize];
+            let len = (1 + random.below(len_max)).min(size - at);
+            let snap = random.below(snaps.len().max(1) as u64) as usize;
+            match random.below(12) {
+                0..3 => {
+                    let name = format!("snap{step}");
+                    image.snap_create(&name, Quiesce::Skip).expect("a snapshot");
+                    snaps.push(name);
+                }
+                3 if !snaps.is_empty() => image.snap_rollback(&snaps[snap], &quiet).expect("rolled back"),
+                4 if !snaps.is_empty() => image.snap_remove(&snaps.remove(snap)).expect("removed"),
+                5 => image.resize(1 + random.below(4 * object), true, &quiet).expect("resized"),
+                6 | 7 => image.zero(at, len).expect("zeroed"),
+                _ => image.write(at, &vec![step + 1; len as usize].into()).expect("written"),
+            }
+        }
+    }
+
+    #[test]
+    fn all_snapshots_are_copied_after_any_history_even_if_the_copy_is_killed() {
+        for seed in 1..31 {
+            let fake = Arc::new(Fake::default());
+            let other_pool = |client: u64| fake.pool(client).other(OTHER_POOL, ByteStr::default());
+            let (from, to, mut random) = (fake.pool(10), other_pool(11), Random(seed));
+            create(&from, NAME, 3 << 17, &CreateOptions { order: 17, ..small() }).expect("created");
+            make_history(&Writer::open(&from, NAME).expect("open"), &mut random);
+            let expected = all_contents(&from);
+            let migration = prepare(&from, &to, &CreateOptions { order: 16 + (seed % 3) as u8, ..small() }, None);
+            if seed.is_multiple_of(2) {
+                let victim = Migration::find(&other_pool(12), NAME).expect("the migration");
+                fake.kill_after(12, random.below(30) as u32);
+                let _ = victim.execute(&quiet);
+                fake.kill(12);
+            }
+            if migration.target.spec().expect("a migration").state != state::EXECUTED {
+                migration.execute(&quiet).expect("copied");
+            }
+            Migration::find(&to, NAME).and_then(|migration| migration.commit(&quiet)).expect("committed");
+            check(&to, &expected, &format!("seed {seed}"));
+        }
+    }
+
+    #[test]
+    fn a_state_that_a_client_has_copied_between_two_of_ours_is_replaced() {
+        let fake = Arc::new(Fake::default());
+        let (from, to) = (fake.pool(10), fake.pool(11).other(OTHER_POOL, ByteStr::default()));
+        let all = |byte: u8| Bytes::from(vec![byte; OBJECT as usize]);
+        create(&from, NAME, OBJECT, &small()).expect("created");
+        let image = Writer::open(&from, NAME).expect("open");
+        for (byte, snap) in [(1, "kept"), (2, "removed")] {
+            image.write(0, &all(byte)).and_then(|()| image.snap_create(snap, Quiesce::Skip)).expect("a snapshot");
+        }
+        image.write(0, &all(1)).expect("written");
+        drop(image);
+        let migration = prepare(&from, &to, &small(), None);
+        migration.target.open().and_then(|target| target.snap_remove("removed")).expect("removed");
+
+        // The client still knows the removed snapshot, and copies it just before our second write.
+        let header = Header::read(&to, &migration.target.id).expect("a header");
+        let (oid, seq) = (header.data_object(0).to_string(), header.snap_named("kept").expect("the snapshot").id);
+        let snapc = SnapContext { seq, snaps: vec![seq] };
+        let theirs = rados::ObjectOp { snapc, ..to.object(header.data_object(0)) }.write(0, all(2));
+        let (hooks, pool) = (fake.clone(), to.clone());
+        fake.before_write_to(&oid.clone(), move || {
+            hooks.before_write_to(&oid, move || drop(pool.run(theirs).expect("copied")));
+        });
+        let before = fake.written_bytes();
+        migration.execute(&quiet).expect("copied");
+        check(&to, &["kept", ""].map(|name| (name.to_owned(), all(1).to_vec())).into(), "executed");
+        assert_eq!(fake.written_bytes() - before, 3 * OBJECT, "our two states and the client's");
     }
 
     #[test]

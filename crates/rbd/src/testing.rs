@@ -56,6 +56,7 @@ struct Inner {
     /// Operations on removed pools.
     in_vain: u64,
     blocklisted: u32,
+    written_bytes: u64,
 }
 
 /// Runs once, before a client does this.
@@ -163,6 +164,11 @@ impl Fake {
 
     pub fn blocklisted(&self) -> u32 {
         self.lock().blocklisted
+    }
+
+    /// The data of all successful `WRITE` and `WRITEFULL` ops.
+    pub fn written_bytes(&self) -> u64 {
+        self.lock().written_bytes
     }
 
     /// The names of all objects that exist or have clones.
@@ -350,6 +356,8 @@ impl Inner {
             // Nothing is left, not even the number of the last snapshot.
             *stored = Stored::default();
         }
+        let writes = what.ops.iter().filter(|o| matches!(o.op, op::WRITE | op::WRITEFULL));
+        self.written_bytes += writes.map(|o| o.indata.len() as u64).sum::<u64>();
         reply
     }
 }
