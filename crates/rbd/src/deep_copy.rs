@@ -7,6 +7,10 @@
 //! has none. So each write requires that its snapshot context is newer than that of the object, and replaces everything
 //! that a client may have copied of an older state. The object map is updated last, because clients read the source until
 //! it shows the object.
+//!
+//! If the object is still as we wrote it last, only the blocks that differ are written, so that its clones share the others.
+//! Unlike Ceph, we compare the data instead of using the overlaps of the source's clones. That reads more, but does not
+//! depend on the layouts, on parents, or on how the source got from one state to the next.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,6 +32,8 @@ use crate::object_map;
 
 /// Blocks of zeros of this size are not written.
 const BLOCK: usize = 64 << 10;
+/// Two states of an object are compared in blocks of this size.
+const COMPARED_BLOCK: usize = 4 << 10;
 
 /// A state of the source.
 struct Version {
@@ -43,6 +49,13 @@ struct Shown {
     clones: Vec<Option<usize>>,
     size: u64,
     of_parent: u64,
+}
+
+/// A state that we have written to an object of the target.
+struct Written {
+    /// That of the write's snapshot context.
+    seq: SnapId,
+    data: Bytes,
 }
 
 pub(crate) struct DeepCopy {
@@ -68,6 +81,26 @@ fn ranges_of_data(data: &[u8]) -> Vec<Range<usize>> {
             _ if block.iter().all(|b| *b == 0) => {}
             Some(last) if last.end == start => last.end += block.len(),
             _ => ranges.push(start..start + block.len()),
+        }
+    }
+    ranges
+}
+
+/// The ranges of `new` that differ from `old`, each with whether it consists of zeros. Beyond its end, `old` counts as zeros.
+fn changed_ranges(old: &[u8], new: &[u8]) -> Vec<(Range<usize>, bool)> {
+    let is_zero = |data: &[u8]| data.iter().all(|b| *b == 0);
+    let mut ranges: Vec<(Range<usize>, bool)> = Vec::new();
+    for (n, block) in new.chunks(COMPARED_BLOCK).enumerate() {
+        let start = n * COMPARED_BLOCK;
+        let end = start + block.len();
+        let before = &old[start.min(old.len())..end.min(old.len())];
+        if block.starts_with(before) && is_zero(&block[before.len()..]) {
+            continue;
+        }
+        let is_hole = is_zero(block);
+        match ranges.last_mut() {
+            Some((last, was_hole)) if last.end == start && *was_hole == is_hole => last.end = end,
+            _ => ranges.push((start..end, is_hole)),
         }
     }
     ranges
@@ -131,6 +164,7 @@ impl DeepCopy {
         let visible = |size: u64| layout.of_object(no, size).map(|piece| piece.len).sum::<u64>();
         let copied = list_snaps(target, &state.header, no)?.map(|object| object.seq);
         let mut last = None;
+        let mut written = None;
         let (mut exists, mut has_written) = (false, false);
         for version in self.versions(&state.header) {
             let size = self.size_at(&state.header, version.snap);
@@ -154,8 +188,16 @@ impl DeepCopy {
             let ranges = ranges_of_data(&data);
             exists = has_objects || !ranges.is_empty();
             if exists || existed {
-                let writes = exists.then_some((Bytes::from(data), ranges));
-                has_written |= self.write(target, state, no, version.snapc, writes)?;
+                let (data, seq) = (Bytes::from(data), version.snapc.seq);
+                let len = ranges.last().map_or(0, |range| range.end);
+                let is_updated = match written.take().filter(|_| exists) {
+                    Some(old) => write_changes(target, state, no, version.snapc.clone(), &old, &data.slice(..len))?,
+                    None => false,
+                };
+                if is_updated || self.write(target, state, no, version.snapc, exists.then(|| (data.clone(), ranges)))? {
+                    has_written = true;
+                    written = exists.then_some(Written { seq, data });
+                }
             }
         }
         // The image's map shows the object last, if the image is large enough to have it.
@@ -184,8 +226,8 @@ impl DeepCopy {
         snapc: SnapContext,
         writes: Option<(Bytes, Vec<Range<usize>>)>,
     ) -> Result<bool> {
-        let guard = to_bytes(&(snapc.seq, snapc_relation::GREATER), 0);
-        let mut op = target.writes_to(state, no, snapc).call("rbd", "assert_snapc_seq", &guard, true);
+        let seq = snapc.seq;
+        let mut op = assert_seq(target.writes_to(state, no, snapc), seq, snapc_relation::GREATER);
         match writes {
             Some((data, ranges)) => {
                 let size = state.header.layout.object_size();
@@ -201,6 +243,37 @@ impl DeepCopy {
             Err(ERANGE | ENOENT) => Ok(false),
             Err(errno) => Err(errno),
         }
+    }
+}
+
+/// Makes `op` fail with ERANGE unless `seq` has this relation to that of the object. It is greater if there is no object.
+fn assert_seq(op: ObjectOp, seq: SnapId, relation: u8) -> ObjectOp {
+    op.call("rbd", "assert_snapc_seq", &to_bytes(&(seq, relation), 0), true)
+}
+
+/// Changes an object from `old` to `new`, unless somebody else has written to it since. Returns whether nobody has.
+fn write_changes(
+    target: &Image,
+    state: &State,
+    no: u64,
+    snapc: SnapContext,
+    old: &Written,
+    new: &Bytes,
+) -> Result<bool> {
+    // The object must exist with exactly `old.seq`. Every other write raises that number: copies require a greater one, and
+    // clients' own writes know all copied snapshots.
+    let mut op = target.writes_to(state, no, snapc);
+    op = assert_seq(op, old.seq, snapc_relation::NOT_GREATER);
+    op = assert_seq(op, old.seq + 1, snapc_relation::GREATER);
+    for (range, is_hole) in changed_ranges(&old.data, new) {
+        let offset = range.start as u64;
+        op = if is_hole { op.zero(offset, range.len() as u64) } else { op.write(offset, new.slice(range)) };
+    }
+    // Even if no block has changed, this is a write: the object's new number records that the state is copied.
+    match target.data.run(op.create(false).truncate(new.len() as u64)) {
+        Ok(_) => Ok(true),
+        Err(ERANGE) => Ok(false),
+        Err(errno) => Err(errno),
     }
 }
 
