@@ -4,7 +4,7 @@ use messages::PoolOp;
 use os::BLOCK;
 use rados::{ObjectOp, Reply, Request};
 use sim::{Cluster, Plan, Rng};
-use types::{PoolId, SnapId};
+use types::{GHObject, PoolId, SnapId};
 
 /// In blocks. The largest have several chunks in the store.
 const SIZES: [u64; 8] = [2, 3, 8, 8, 20, 20, 70, 70];
@@ -60,6 +60,14 @@ impl Workload {
         }
     }
 
+    fn snapsets(&self, osd: usize) -> Vec<bytes::Bytes> {
+        let store = self.cluster.world.disk(self.cluster.osds[osd]).reader();
+        let of =
+            |coll| store.list(coll, &GHObject::min(), usize::MAX).unwrap().0.into_iter().map(move |oid| (coll, oid));
+        let objects = store.collections().into_iter().flat_map(of);
+        objects.filter_map(|(coll, oid)| store.attr(coll, &oid, b"snapset").unwrap()).collect()
+    }
+
     fn blocks_on(&self, osd: usize) -> u64 {
         self.cluster.world.disk(self.cluster.osds[osd]).reader().space_by_pool()[&self.pool].allocated / BLOCK
     }
@@ -98,4 +106,25 @@ fn recovery_in_pieces_keeps_blocks_shared() {
 fn backfill_keeps_blocks_shared() {
     let short_log = ["osd_min_pg_log_entries", "osd_max_pg_log_entries", "osd_pg_log_trim_min"].map(|name| (name, "2"));
     check_space_after_absence(&short_log);
+}
+
+/// From 4 KiB on, the store keeps a snapset as a base and a patch.
+#[test]
+fn large_snapsets_survive_power_failures_and_recovery() {
+    for seed in crate::snapshots::seeds() {
+        let mut work = Workload::new(seed, &[]);
+        (0..40).for_each(|_| work.round());
+        for osd in 0..3 {
+            work.cluster.kill_osd(osd);
+            work.round();
+            let before = work.snapsets((osd + 1) % 3);
+            assert!(before.iter().any(|snapset| snapset.len() > 4096), "SIM_SNAP_SEED={seed}: all snapsets are small");
+            work.cluster.power_loss_all();
+            work.cluster.start_all();
+            work.cluster.wait_up(3);
+            work.cluster.wait_clean();
+            work.cluster.compare_replicas();
+            assert!(work.snapsets(osd) == before, "SIM_SNAP_SEED={seed}: osd.{osd} has other snapsets");
+        }
+    }
 }
