@@ -45,6 +45,7 @@ pub fn profile() -> Result<bool> {
     let bench = |script: &str, options: &[&str]| run(PYTHON, &[&[script, "--spirula", &program], options].concat());
     if !bench("tests/clients/bench_threads.py", &["--reps", "1", "--seconds", "1"])?
         || !bench("tests/clients/bench.py", &LOADS)?
+        || !bench("tests/clients/bench_snapshots.py", &["--snapshots", "20", "--size-mib", "16", "--reps", "1"])?
     {
         bail!("the benchmark failed");
     }
