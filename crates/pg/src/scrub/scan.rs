@@ -19,6 +19,9 @@ use crate::env::{Env, PgOutput};
 /// The result of a read that the PG requested.
 pub(crate) type ReadResult = Result<Option<Bytes>, ReadError>;
 
+/// Offset and length of each.
+type PendingReads = BTreeMap<Token, (u64, u64)>;
+
 /// The number of concurrent reads.
 const READS_MAX: usize = 4;
 /// The smallest read, unless the object is smaller. For reads of this size the store bypasses the page cache, which takes
@@ -52,8 +55,8 @@ pub(crate) struct Scan {
     cursor: Option<GHObject>,
     listed: VecDeque<HObject>,
     reading: BTreeMap<Token, Reading>,
-    /// The member of a family that is being read, with offset and length of its pending reads, …
-    member: Option<(MemberRead, BTreeMap<Token, (u64, u64)>)>,
+    /// The member of a family that is being read, …
+    member: Option<(MemberRead, PendingReads)>,
     /// … and the last one that could be read.
     last_member: Option<MemberRead>,
     omap: VecDeque<OmapWalk>,
@@ -166,7 +169,7 @@ impl Scan {
     }
 
     /// The same for a member of a family.
-    fn read_member(&mut self, env: &mut Env, mut member: MemberRead, mut pending: BTreeMap<Token, (u64, u64)>) {
+    fn read_member(&mut self, env: &mut Env, mut member: MemberRead, mut pending: PendingReads) {
         if let Some(digest) = member.digest() {
             self.data_done(member.soid.clone(), digest);
             self.last_member = Some(member);
