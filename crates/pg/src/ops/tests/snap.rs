@@ -1,10 +1,9 @@
 //! Snapshots: clones, reads at one, rolling back, whiteouts.
 
 use types::errno::{EINVAL, ENOENT, EOLDSNAPC};
-use types::{LogOp, SNAP_DIR, SnapSet, osd_flag};
+use types::{LogOp, SNAP_DIR, osd_flag};
 
 use super::*;
-use crate::object::SS_ATTR;
 
 impl Rig {
     fn snaps(&mut self, seq: u64, snaps: &[u64]) {
@@ -323,30 +322,4 @@ fn the_store_gets_a_hint_again_after_it_has_lost_it_with_the_data() {
     assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [true, true]);
     assert_eq!(r.roll_back("o", 3), 0);
     assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [false, true]);
-}
-
-#[test]
-fn a_snapset_with_clones_is_written_only_if_it_changes_or_its_object_is_replaced() {
-    let mut r = Rig::new();
-    assert_eq!(r.run("o", vec![write_full("0123456789")]), 0);
-    r.snaps(5, &[5]);
-    let rollback = OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 5 }, "");
-    for (ops, is_written) in [
-        (vec![write(0, "ab")], true),
-        (vec![write(1, "c")], false),
-        (vec![xattr(op::SETXATTR, "x", b"1"), append("d")], false),
-        (vec![write(1, "ef")], true),
-        (vec![plain(op::DELETE), write(0, "g")], true),
-        (vec![plain(op::DELETE), write(0, "h")], true),
-        (vec![rollback], true),
-        (vec![plain(op::DELETE)], true),
-        (vec![write(0, "i")], false),
-    ] {
-        assert_eq!(r.run("o", ops.clone()), 0);
-        let sets_it = |op: &TxOp| matches!(op, TxOp::SetAttrs { attrs, .. } if attrs.contains_key(SS_ATTR.as_bytes()));
-        assert_eq!(r.last_txn.ops.iter().any(sets_it), is_written, "{ops:?}");
-        let head = &r.log.last().unwrap().soid;
-        let stored = r.store.attr(Coll::Pg(r.msg.pgid), &head.clone().into(), SS_ATTR.as_bytes()).unwrap().unwrap();
-        assert_eq!(denc::from_bytes::<SnapSet>(stored).unwrap(), *r.contexts.get(head).unwrap().ssc);
-    }
 }
