@@ -40,26 +40,32 @@ impl Owners {
         }
     }
 
+    /// Takes `blocks` out of their sets. Returns these parts of the sets, and the blocks that were in none.
+    fn take(&mut self, blocks: u128) -> (Vec<(u32, u128)>, u128) {
+        let (mut parts, mut unshared) = (Vec::new(), blocks);
+        self.0.retain(|further, set| {
+            if *set & blocks != 0 {
+                parts.push((*further, *set & blocks));
+                unshared &= !*set;
+                *set &= !blocks;
+            }
+            *set != 0
+        });
+        (parts, unshared)
+    }
+
     /// Gives each of `blocks` another owner.
     pub fn add(&mut self, blocks: u128) {
-        let before = std::mem::take(self);
-        self.put(1, blocks & !before.blocks());
-        for (further, set) in &before.0 {
-            self.put(*further, set & !blocks);
-            self.put(further + 1, set & blocks);
-        }
+        let (parts, unshared) = self.take(blocks);
+        self.put(1, unshared);
+        parts.into_iter().for_each(|(further, set)| self.put(further + 1, set));
     }
 
     /// Takes an owner from each of `blocks`; returns those that had only one, which are free now.
     pub fn remove(&mut self, blocks: u128) -> u128 {
-        let before = std::mem::take(self);
-        for (further, set) in &before.0 {
-            self.put(*further, set & !blocks);
-            if *further > 1 {
-                self.put(further - 1, set & blocks);
-            }
-        }
-        blocks & !before.blocks()
+        let (parts, unshared) = self.take(blocks);
+        parts.into_iter().filter(|(further, _)| *further > 1).for_each(|(further, set)| self.put(further - 1, set));
+        unshared
     }
 
     /// The blocks with more than one owner.

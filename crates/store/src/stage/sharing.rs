@@ -28,12 +28,6 @@ impl Stage<'_> {
         Ok(self.owners.get_mut(&group).expect("just put there"))
     }
 
-    fn is_shared(&mut self, phys: Phys) -> Result<bool> {
-        let (group, bit) = place(phys);
-        let may_be = self.state.may_share_blocks || self.owners.contains_key(&group);
-        Ok(may_be && self.owners(group)?.0.blocks() & bit != 0)
-    }
-
     /// Takes a block from an object. It is free unless others have it, too.
     pub(super) fn give_up(&mut self, phys: Phys) -> Result<()> {
         if self.take_owner(phys)? {
@@ -54,15 +48,16 @@ impl Stage<'_> {
 
     /// Whether the block still has an owner.
     fn take_owner(&mut self, phys: Phys) -> Result<bool> {
-        if !self.is_shared(phys)? {
-            self.changes.overlay.free_block(phys);
-            return Ok(false);
-        }
         let (group, bit) = place(phys);
-        let (owners, dirty) = self.owners(group)?;
-        owners.remove(bit);
-        *dirty = true;
-        Ok(true)
+        if self.state.may_share_blocks || self.owners.contains_key(&group) {
+            let (owners, dirty) = self.owners(group)?;
+            if owners.remove(bit) == 0 {
+                *dirty = true;
+                return Ok(true);
+            }
+        }
+        self.changes.overlay.free_block(phys);
+        Ok(false)
     }
 
     /// Gives another object all that `chunk` refers to.
