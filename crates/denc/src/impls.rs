@@ -1,6 +1,7 @@
 //! The encodings of std types: numbers, text, collections, tuples.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use sorted::{SortedMap, SortedSet};
@@ -183,6 +184,19 @@ impl<T: Decode> Decode for Option<T> {
 impl<T: Encode + ?Sized> Encode for &T {
     fn encode(&self, e: &mut Encoder) {
         (**self).encode(e);
+    }
+}
+
+impl<T: Encode> Encode for Arc<T> {
+    fn encode(&self, e: &mut Encoder) {
+        (**self).encode(e);
+    }
+}
+
+impl<T: Decode> Decode for Arc<T> {
+    const MIN_SIZE: usize = T::MIN_SIZE;
+    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+        T::decode(d).map(Self::new)
     }
 }
 

@@ -12,6 +12,7 @@ mod memstore;
 mod read;
 mod read_through;
 mod residency;
+mod splice;
 mod transaction;
 mod wire;
 
@@ -24,4 +25,5 @@ pub use read::{
 };
 pub use read_through::ReadThrough;
 pub use residency::{ObjectRange, Residency};
+pub use splice::{Splice, spliced};
 pub use transaction::{OBJECT_SIZE_MAX, Transaction, TxOp};

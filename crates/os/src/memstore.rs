@@ -348,6 +348,13 @@ impl MemStore {
                 let attrs = attrs.iter().map(|(k, v)| (k.clone(), v.clone()));
                 self.make(*coll, oid, Some(0))?.attrs.extend(attrs);
             }
+            TxOp::SpliceAttr { coll, oid, name, splices } => {
+                if let Some(object) = self.find(*coll, oid)?
+                    && let Some(value) = object.attrs.remove(name).and_then(|value| crate::spliced(value, splices))
+                {
+                    object.attrs.insert(name.clone(), value);
+                }
+            }
             TxOp::RmAttr { coll, oid, name } => {
                 self.find(*coll, oid)?.map(|o| o.attrs.remove(name));
             }

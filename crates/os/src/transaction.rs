@@ -5,7 +5,7 @@ use denc::ByteStr;
 use sorted::SortedMap;
 use types::GHObject;
 
-use crate::Coll;
+use crate::{Coll, Splice};
 
 /// The maximum size of an object (Ceph: BlueStore's `OBJECT_MAX_SIZE`). Cores enforce a much lower limit
 /// (`osd_max_object_size`); stores and the decoder check this one.
@@ -77,6 +77,14 @@ pub enum TxOp {
         coll: Coll,
         oid: GHObject,
         attrs: SortedMap<ByteStr, Bytes>,
+    },
+    /// Not in Ceph. Changes parts of an attribute, if it exists. If the splices [do not fit](crate::spliced), this copy has
+    /// another value than their author expects, and the attribute is removed.
+    SpliceAttr {
+        coll: Coll,
+        oid: GHObject,
+        name: ByteStr,
+        splices: Vec<Splice>,
     },
     RmAttr {
         coll: Coll,
@@ -159,6 +167,7 @@ impl TxOp {
             | Self::Truncate { coll, .. }
             | Self::Remove { coll, .. }
             | Self::SetAttrs { coll, .. }
+            | Self::SpliceAttr { coll, .. }
             | Self::RmAttr { coll, .. }
             | Self::RmAttrs { coll, .. }
             | Self::Clone { coll, .. }

@@ -45,6 +45,8 @@ const OP_SETALLOCHINT: u32 = 39;
 const OP_COLL_HINT: u32 = 40;
 const OP_TRY_RENAME: u32 = 41;
 const OP_MERGE_COLLECTION: u32 = 43;
+/// Not in Ceph.
+const OP_SPLICEATTR: u32 = 1000;
 
 /// Size of a packed `Op`.
 const OP_SIZE: usize = 72;
@@ -184,6 +186,11 @@ impl<'a> Writer<'a> {
             TxOp::SetAttrs { coll, oid, attrs } => {
                 data.put(attrs);
                 self.on(OP_SETATTRS, *coll, oid)
+            }
+            TxOp::SpliceAttr { coll, oid, name, splices } => {
+                data.put(name);
+                data.put(splices);
+                self.on(OP_SPLICEATTR, *coll, oid)
             }
             TxOp::RmAttr { coll, oid, name } => {
                 data.put(name);
@@ -363,6 +370,7 @@ impl Names {
                 TxOp::SetAttrs { coll, oid: oid()?, attrs }
             }
             OP_SETATTRS => TxOp::SetAttrs { coll, oid: oid()?, attrs: data.get()? },
+            OP_SPLICEATTR => TxOp::SpliceAttr { coll, oid: oid()?, name: data.get()?, splices: data.get()? },
             OP_RMATTR => TxOp::RmAttr { coll, oid: oid()?, name: data.get()? },
             OP_RMATTRS => TxOp::RmAttrs { coll, oid: oid()? },
             OP_CLONE => TxOp::Clone { coll, oid: oid()?, dest: dest()? },

@@ -727,6 +727,9 @@ impl PgCopy {
     ) -> R {
         let next_version = self.next_version();
         let has_peers = primary.is_none_or(|p| p.actingbackfill.len() > 1);
+        let all_splice = primary.is_some_and(|p| p.replicas().all(|osd| p.peers.splice_attrs.contains(&osd)));
+        let may_splice = all_splice && self.info.stats.stats.sum.num_scrub_errors == 0;
+        let snapsets_sent_after = self.contexts.snapsets_sent_after(self.info.last_update);
         self.contexts.set_limit(env.cfg.contexts_of_pg());
         let mut op_env = OpEnv {
             now: env.now,
@@ -757,6 +760,7 @@ impl PgCopy {
             copied: op.copied.as_deref(),
             scrub_results: primary.and_then(|p| p.scrub.results.as_ref()),
             same_interval_since: self.info.history.same_interval_since,
+            splice_snapsets_after: may_splice.then_some(snapsets_sent_after),
         };
         f(&mut op_env)
     }

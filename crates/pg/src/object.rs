@@ -11,7 +11,7 @@ use std::sync::Arc;
 use denc::from_bytes;
 use foldhash::HashMap;
 use os::{Coll, ObjectRead, ReadError};
-use types::{GHObject, HObject, IntervalSet, ObjectInfo, SnapSet};
+use types::{EVersion, GHObject, HObject, ObjectInfo, SnapSet};
 
 /// `OI_ATTR`: the attribute that holds the object's `object_info_t`.
 pub const OI_ATTR: &str = "_";
@@ -42,7 +42,7 @@ impl ObjectContext {
 
     /// Approximate memory use.
     fn mem_bytes(&self) -> usize {
-        let ranges: usize = self.ssc.clone_overlap.values().map(IntervalSet::num_intervals).sum();
+        let ranges: usize = self.ssc.clone_overlap.values().map(|overlap| overlap.num_intervals()).sum();
         let snaps: usize = self.ssc.clone_snaps.values().map(Vec::len).sum();
         CONTEXT_BYTES + self.ssc.clones.len() * CLONE_BYTES + (ranges + snaps) * ITEM_BYTES
     }
@@ -105,7 +105,7 @@ struct Slot {
 /// About the memory of a context without clones.
 const CONTEXT_BYTES: usize = 512;
 /// What a snapset needs for a clone besides its lists, and for an item in these.
-const CLONE_BYTES: usize = 112;
+const CLONE_BYTES: usize = 136;
 const ITEM_BYTES: usize = 16;
 
 /// The contexts of one PG, loaded from the store on first use, and the locks on its objects.
@@ -120,6 +120,8 @@ pub struct ObjectContexts {
     /// … how many were in use then, and how many of these were clones.
     in_use: usize,
     clones_in_use: usize,
+    /// See [`Self::snapsets_sent_after`]. `None` until the next op.
+    snapsets_sent_after: Option<EVersion>,
 }
 
 impl ObjectContexts {
@@ -226,8 +228,19 @@ impl ObjectContexts {
         self.slots.get(soid).is_some_and(|s| s.rw != RwState::Free)
     }
 
+    /// Every head with clones and a later version has the snapset that our writes have sent to all members.
+    pub fn snapsets_sent_after(&mut self, last_update: EVersion) -> EVersion {
+        *self.snapsets_sent_after.get_or_insert(last_update)
+    }
+
+    /// Makes the next write to each object send its whole snapset.
+    pub fn resend_snapsets(&mut self) {
+        self.snapsets_sent_after = None;
+    }
+
     /// Drops the context of an object that was changed otherwise than by an op. Locks stay.
     pub fn forget(&mut self, soid: &HObject) {
+        self.resend_snapsets();
         if let Some(slot) = self.slots.get_mut(soid) {
             slot.context = None;
             if slot.rw == RwState::Free {
@@ -239,6 +252,7 @@ impl ObjectContexts {
     /// Drops everything, including locks: the interval is over, and with it all ops under way.
     pub fn clear(&mut self) {
         self.slots.clear();
+        self.resend_snapsets();
     }
 
     /// Seldom enough to take constant time for each context that was added.
@@ -325,7 +339,7 @@ mod tests {
             };
             (0..1000).map(count_after).max()
         };
-        assert_eq!([0, 100].map(most_kept), [Some(100), Some(5)]);
+        assert_eq!([0, 100].map(most_kept), [Some(100), Some(4)]);
     }
 
     #[test]

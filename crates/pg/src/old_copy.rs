@@ -17,8 +17,8 @@ use crate::log::PgLog;
 use crate::missing::Missing;
 use crate::primary::Primary;
 
-/// The `tid` with which a replica confirms its activation if it can keep data of old copies, and send scattered ranges in one
-/// piece. Older versions send 0.
+/// A replica sets this bit in the `tid` of its confirmation of an activation if it can keep data of old copies, and send
+/// scattered ranges in one piece. Older versions send 0.
 pub(crate) const KEEPS_OLD_DATA: u64 = 1;
 
 /// Keeping fewer blocks than this is not worth the work.

@@ -79,6 +79,8 @@ pub(crate) struct Peers {
     pub might_have_unfound: SortedSet<OsdId>,
     /// Members that can keep unchanged data of an object ([`crate::old_copy`]).
     pub keep_old_data: SortedSet<OsdId>,
+    /// Members that know [`os::TxOp::SpliceAttr`].
+    pub splice_attrs: SortedSet<OsdId>,
 }
 
 #[derive(Debug)]

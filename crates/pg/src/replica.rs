@@ -16,6 +16,7 @@ use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
 use crate::merge_log::{merge_log, rewind_divergent};
 use crate::old_copy::KEEPS_OLD_DATA;
+use crate::ops::SPLICES_ATTRS;
 use crate::reserve::RemoteSlot;
 use crate::scrub::ReplicaScrub;
 
@@ -282,7 +283,7 @@ impl Replica {
             lease_ack: Some(pg.leases.ack()),
             free_space: Some(env.space.local_report()),
         };
-        env.send_osd(pg.ua.acting_primary, Message::new(m).with_tid(KEEPS_OLD_DATA));
+        env.send_osd(pg.ua.acting_primary, Message::new(m).with_tid(KEEPS_OLD_DATA | SPLICES_ATTRS));
     }
 
     /// The primary shares the history (Ceph: `proc_primary_info`).

@@ -122,7 +122,8 @@ impl PgCopy {
             (relatives(&info.ss, soid, has), self.head_version(env, soid))
         } else {
             // Our snapset is too old to show a rollback.
-            let clones = self.family(env, soid).clones.into_iter().rev().map(|snap| soid.with_snap(snap));
+            let family = self.family(env, soid);
+            let clones = family.clones.iter().rev().map(|snap| soid.with_snap(*snap));
             (clones.filter(has).take(RELATIVES_MAX).collect(), Some(info.version))
         };
         let is_known = |member: &HObject| {
@@ -167,7 +168,7 @@ mod tests {
     /// Clones 1, 2, … with these overlaps.
     fn searched(overlaps: &[(u64, u64)], snap: SnapId, has: impl Fn(SnapId) -> bool) -> Vec<SnapId> {
         let clones = (1..).take(overlaps.len()).collect();
-        let clone_overlap = (1..).zip(overlaps.iter().map(|range| IntervalSet::from_iter([*range]))).collect();
+        let clone_overlap = (1..).zip(overlaps.iter().map(|range| IntervalSet::from_iter([*range]).into())).collect();
         let set = SnapSet { clones, clone_overlap, ..SnapSet::default() };
         relatives(&set, &HObject::default().with_snap(snap), |member| has(member.snap)).iter().map(|o| o.snap).collect()
     }

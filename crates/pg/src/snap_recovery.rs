@@ -2,6 +2,7 @@
 //! snapset says what the clones share. It pushes a clone first, because only clones never change.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use messages::{ObjectRecoveryInfo, PullOp};
 use os::{ObjectRead, TxOp};
@@ -51,6 +52,17 @@ pub(crate) fn provides_all(sent: &ObjectRecoveryInfo, asked: &ObjectRecoveryInfo
     lacking.is_empty() && (sent.head_version.is_none() || sent.head_version == asked.head_version)
 }
 
+/// What is sent with a piece. Of a clone's family, the receiver needs only the clone's snapshots. Ceph sends the whole
+/// snapset with every clone, which takes time in proportion to the square of their number.
+pub(crate) fn for_receiver(info: &ObjectRecoveryInfo) -> ObjectRecoveryInfo {
+    if !info.soid.is_snap() {
+        return info.clone();
+    }
+    let own = info.ss.clone_snaps.get(&info.soid.snap).map(|snaps| (info.soid.snap, snaps.clone()));
+    let ss = SnapSet { seq: info.ss.seq, clone_snaps: own.into_iter().collect(), ..SnapSet::default() };
+    ObjectRecoveryInfo { ss: ss.into(), ..info.clone() }
+}
+
 impl PgCopy {
     /// The object to recover first: the head, if we lack that as well (Ceph: `recover_missing`).
     pub(crate) fn head_first<'a>(&self, soid: &'a HObject) -> Cow<'a, HObject> {
@@ -64,10 +76,10 @@ impl PgCopy {
     }
 
     /// The snapset of our copy of the head.
-    pub(crate) fn family(&self, env: &Env, soid: &HObject) -> SnapSet {
+    pub(crate) fn family(&self, env: &Env, soid: &HObject) -> Arc<SnapSet> {
         let head = soid.head();
         if let Some(context) = self.contexts.get(&head) {
-            return SnapSet::clone(&context.ssc);
+            return context.ssc.clone();
         }
         let raw = env.store.attr(self.coll(), &head.into(), SS_ATTR.as_bytes()).ok().flatten();
         raw.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default()

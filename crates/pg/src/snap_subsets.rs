@@ -35,7 +35,7 @@ pub(crate) fn head_subsets(
 ) -> Subsets {
     let mut out = Subsets { data: whole(size), clones: BTreeMap::new() };
     let older = set.clones.iter().rev().map(|clone| (*clone, *clone));
-    out.share(head, older, set, size, has);
+    out.share(head, older, set, has);
     out.limited(size, limit)
 }
 
@@ -50,10 +50,10 @@ pub(crate) fn clone_subsets(
     let at = set.clones.iter().position(|c| *c == soid.snap)?;
     let mut out = Subsets { data: whole(size), clones: BTreeMap::new() };
     let (older, newer) = (&set.clones[..at], &set.clones[at + 1..]);
-    out.share(soid, older.iter().rev().map(|clone| (*clone, *clone)), set, size, &has);
+    out.share(soid, older.iter().rev().map(|clone| (*clone, *clone)), set, &has);
     // The overlap of two neighbours is stored with the older one.
     let newer = newer.iter().chain(&[SNAP_HEAD]).zip(&set.clones[at..]);
-    out.share(soid, newer.map(|(member, before)| (*member, *before)), set, size, &has);
+    out.share(soid, newer.map(|(member, before)| (*member, *before)), set, &has);
     Some(out.limited(size, limit))
 }
 
@@ -76,28 +76,23 @@ impl Subsets {
     fn share(
         &mut self,
         soid: &HObject,
-        neighbours: impl Iterator<Item = (SnapId, SnapId)>,
+        neighbours: impl Iterator<Item = (SnapId, SnapId)> + Clone,
         set: &SnapSet,
-        size: u64,
         has: impl Fn(&HObject) -> bool,
     ) {
-        let mut shared = whole(size);
-        for (clone, overlap_of) in neighbours {
-            match set.clone_overlap.get(&overlap_of) {
-                Some(overlap) => shared.intersection_of(overlap),
-                None => return,
-            }
-            let clone = soid.with_snap(clone);
-            if !shared.is_empty() && has(&clone) {
-                // Another member may already provide part of it.
-                shared.intersection_of(&self.data);
-                self.data.subtract(&shared);
-                if !shared.is_empty() {
-                    self.clones.insert(clone, shared);
-                }
+        let mut members = neighbours.clone().map(|(member, _)| soid.with_snap(member)).enumerate();
+        let Some((distance, nearest)) = members.find(|(_, member)| has(member)) else { return };
+        // Another member may already provide a part.
+        let mut shared = self.data.clone();
+        for (_, overlap_of) in neighbours.take(distance + 1) {
+            let Some(overlap) = set.clone_overlap.get(&overlap_of) else { return };
+            shared.intersection_of(overlap);
+            if shared.is_empty() {
                 return;
             }
         }
+        self.data.subtract(&shared);
+        self.clones.insert(nearest, shared);
     }
 
     /// Many small ranges cost more than they save.
@@ -128,7 +123,7 @@ mod tests {
         for (clone, written) in [(2, 0), (4, 10), (6, 20)] {
             let mut overlap = whole(100);
             overlap.erase(written, 10);
-            set.clone_overlap.insert(clone, overlap);
+            set.clone_overlap.insert(clone, overlap.into());
             set.clone_size.insert(clone, 100);
             set.clone_snaps.insert(clone, vec![clone]);
         }
@@ -179,7 +174,7 @@ mod tests {
         let written: IntervalSet = (0..200).map(|n| (n * 20_480, 4096)).collect();
         let mut overlap = whole(size);
         overlap.subtract(&written);
-        set.clone_overlap.insert(6, overlap);
+        set.clone_overlap.insert(6, overlap.into());
         assert_eq!(head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 10).data, written);
         assert_eq!(head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 0).data, whole(size));
     }

@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use memchr::memmem;
+use os::Splice;
 
 /// Smaller attributes stay in the onode: a base costs another look-up if the object is not in memory.
 pub const LARGE_ATTRIBUTE: usize = 4 << 10;
@@ -75,15 +76,30 @@ impl Patch {
 
     /// The patch for `new`, if this is the one for `old`. `None` if it is not worth keeping the base.
     pub fn updated(&self, old: &[u8], new: &[u8]) -> Option<Self> {
+        self.keeping(common_parts(old, new, patch_bytes_max(new))?, new)
+    }
+
+    /// The same if `splices` have made `new` from a value of `old_len` bytes.
+    pub fn spliced(&self, old_len: usize, splices: &[Splice], new: &[u8]) -> Option<Self> {
+        let (mut common, mut at, mut old_at) = (Vec::new(), 0, 0);
+        for splice in splices.iter().filter(|splice| splice.old != splice.new) {
+            let len = splice.range().start - old_at;
+            common.push(Kept { at, old_at, len });
+            (at, old_at) = (at + len + splice.new.len(), splice.range().end);
+        }
+        common.push(Kept { at, old_at, len: old_len - old_at });
+        self.keeping(common, new)
+    }
+
+    /// The patch for a value that has these parts in common with ours.
+    fn keeping(&self, common: Vec<Kept>, new: &[u8]) -> Option<Self> {
         if new.len() < LARGE_ATTRIBUTE.max(self.base_len / 2) {
             return None;
         }
-        let bytes_max = patch_bytes_max(new);
-        let common = common_parts(old, new, bytes_max)?;
         let from_base = |part: Kept| self.kept.iter().filter_map(move |older| part.through(*older));
         let kept: Vec<Kept> = common.into_iter().flat_map(from_base).collect();
         let rest_len = new.len() - kept.iter().map(|part| part.len).sum::<usize>();
-        if kept.len() * KEPT_BYTES + rest_len > bytes_max {
+        if kept.len() * KEPT_BYTES + rest_len > patch_bytes_max(new) {
             return None;
         }
         let (mut rest, mut done) = (Vec::with_capacity(rest_len), 0);

@@ -244,6 +244,12 @@ impl<'a> Stage<'a> {
                     Ok(())
                 })?;
             }
+            TxOp::SpliceAttr { coll, oid, name, splices } => self.edit_if_exists(*coll, oid, |stage, onode| {
+                if !stage.splice_attr(onode, name, splices) {
+                    tracing::error!("{coll} {oid}: attribute {name} differs from the primary's; repair the PG");
+                }
+                Ok(())
+            })?,
             TxOp::RmAttr { coll, oid, name } => self.edit_if_exists(*coll, oid, |stage, onode| {
                 stage.remove_attr(onode, name);
                 Ok(())

@@ -175,7 +175,12 @@ impl fmt::Debug for IntervalSet {
 
 impl Encode for IntervalSet {
     fn encode(&self, e: &mut Encoder) {
-        self.0.encode(e);
+        e.reserve(4 + 16 * self.0.len());
+        e.u32(u32::try_from(self.0.len()).expect("no set has 2^32 intervals"));
+        for (start, len) in self.iter() {
+            // One write instead of two, because a snapset can have thousands.
+            e.raw([start.to_le_bytes(), len.to_le_bytes()].as_flattened());
+        }
     }
 }
 
@@ -183,13 +188,11 @@ impl Decode for IntervalSet {
     const MIN_SIZE: usize = 4;
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         let n = d.count(16)?;
-        let mut raw: Vec<(u64, u64)> = Vec::with_capacity(n);
-        for _ in 0..n {
-            let (start, len) = (d.u64()?, d.u64()?);
-            if start.checked_add(len).is_none() {
-                return Err(DecodeError::Invalid { what: "interval_set length", value: len });
-            }
-            raw.push((start, len));
+        let (numbers, _) = d.slice(16 * n)?.as_chunks();
+        let interval = |pair: &[[u8; 8]; 2]| pair.map(u64::from_le_bytes).into();
+        let mut raw: Vec<(u64, u64)> = numbers.as_chunks().0.iter().map(interval).collect();
+        if let Some((_, len)) = raw.iter().find(|(start, len)| start.checked_add(*len).is_none()) {
+            return Err(DecodeError::Invalid { what: "interval_set length", value: *len });
         }
         let are_apart = raw.windows(2).all(|pair| pair[0].0 + pair[0].1 < pair[1].0);
         if are_apart && raw.iter().all(|(_, len)| *len > 0) {

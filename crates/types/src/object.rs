@@ -1,6 +1,7 @@
 //! An object's metadata (its info, snapshots and watchers), and how requests name objects.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
 use sorted::SortedMap;
@@ -142,8 +143,9 @@ pub struct SnapSet {
     pub snaps: Vec<SnapId>,
     /// Oldest first.
     pub clones: Vec<SnapId>,
-    /// The ranges that a clone shares with the next newer one.
-    pub clone_overlap: SortedMap<SnapId, IntervalSet>,
+    /// The ranges that a clone shares with the next newer one. They are most of a snapset, and a write changes only the
+    /// last, so copies of the snapset share them.
+    pub clone_overlap: SortedMap<SnapId, Arc<IntervalSet>>,
     pub clone_size: SortedMap<SnapId, u64>,
     /// The snapshots that each clone belongs to, newest first.
     pub clone_snaps: SortedMap<SnapId, Vec<SnapId>>,

@@ -1,6 +1,7 @@
 //! The parts of recovery messages: what to copy of an object, how far the copy has come, and its pieces.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
@@ -21,7 +22,7 @@ pub struct ObjectRecoveryInfo {
     pub size: u64,
     pub oi: ObjectInfo,
     /// Only for a head or a snapdir.
-    pub ss: SnapSet,
+    pub ss: Arc<SnapSet>,
     /// The ranges that have to be copied.
     pub copy_subset: IntervalSet,
     /// The ranges that the receiver can clone from objects that it has.

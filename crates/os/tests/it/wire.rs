@@ -94,6 +94,12 @@ fn every_kind_of_change_survives_the_wire() {
         TxOp::Truncate { coll, oid: oid.clone(), size: 9 },
         TxOp::Remove { coll, oid: oid.clone() },
         TxOp::SetAttrs { coll, oid: oid.clone(), attrs: map(&[("_", "x"), ("snapset", "y")]) },
+        TxOp::SpliceAttr {
+            coll,
+            oid: oid.clone(),
+            name: "snapset".into(),
+            splices: vec![os::Splice { at: 7, old: "y".into(), new: "new".into() }],
+        },
         TxOp::RmAttr { coll, oid: oid.clone(), name: "_".into() },
         TxOp::RmAttrs { coll, oid: oid.clone() },
         TxOp::Clone { coll, oid: oid.clone(), dest: dest.clone() },

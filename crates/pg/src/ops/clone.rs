@@ -175,7 +175,7 @@ impl Exec<'_, '_> {
         let (clone, set) = (entry.soid.snap, Arc::make_mut(&mut self.snapset));
         set.clones.push(clone);
         set.clone_size.insert(clone, info.size);
-        set.clone_overlap.insert(clone, [(0, info.size)].into_iter().collect());
+        set.clone_overlap.insert(clone, Arc::new([(0, info.size)].into_iter().collect()));
         set.clone_snaps.insert(clone, snaps);
         let context = ObjectContext { obs: ObjectState { exists: true, oi: info }, ssc: Arc::default() };
         (head, entry, context)
@@ -193,7 +193,7 @@ impl Exec<'_, '_> {
         if !unshared.is_empty()
             && let Some(mut newest) = Arc::make_mut(&mut self.snapset).clone_overlap.last_entry()
         {
-            newest.get_mut().subtract(&unshared);
+            Arc::make_mut(newest.get_mut()).subtract(&unshared);
         }
     }
 
@@ -248,7 +248,7 @@ impl Exec<'_, '_> {
         for overlap in self.snapset.clone_overlap.range(snap..).map(|(_, o)| o) {
             match &mut shared {
                 Some(s) => s.intersection_of(overlap),
-                None => shared = Some(overlap.clone()),
+                None => shared = Some(IntervalSet::clone(overlap)),
             }
         }
         let size = self.obs.oi.size;

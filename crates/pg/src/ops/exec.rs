@@ -66,6 +66,7 @@ pub(super) struct Exec<'a, 'e> {
     pub obs: ObjectState,
     /// The snapset of the head, even if a clone is addressed.
     pub snapset: Arc<SnapSet>,
+    pub snapset_before: Arc<SnapSet>,
     pub snapc: SnapContext,
     pub txn: Transaction,
     pub stats: ObjectStatSum,
@@ -102,6 +103,7 @@ impl<'a, 'e> Exec<'a, 'e> {
             env,
             msg,
             access,
+            snapset_before: snapset.clone(),
             snapset,
             snapc,
             txn: Transaction::new(),

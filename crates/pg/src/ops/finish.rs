@@ -253,11 +253,14 @@ impl Exec<'_, '_> {
         let mut e = Encoder::with_capacity(types::features::ALL, INFO_SIZE_HINT);
         e.put(&*oi);
         let mut attrs = sorted::SortedMap::from([(OI_NAME.clone(), e.finish())]);
-        if self.goid.hobj.is_head() {
-            // Even if it has not changed: this corrects a copy whose snapset is outdated.
-            attrs.insert(SS_NAME.clone(), to_bytes(&*self.snapset, types::features::ALL));
+        let (coll, splices) = (self.env.coll(), self.snapset_splices(txn));
+        if self.goid.hobj.is_head() && splices.is_none() {
+            attrs.insert(SS_NAME.clone(), to_bytes(&self.snapset, types::features::ALL));
         }
-        txn.push(TxOp::SetAttrs { coll: self.env.coll(), oid: self.goid.clone(), attrs });
+        txn.push(TxOp::SetAttrs { coll, oid: self.goid.clone(), attrs });
+        if let Some(splices) = splices {
+            txn.push(TxOp::SpliceAttr { coll, oid: self.goid.clone(), name: SS_NAME.clone(), splices });
+        }
     }
 }
 

@@ -37,6 +37,7 @@ mod list;
 mod omap;
 mod precheck;
 mod scrub_writes;
+mod snapset_splices;
 mod tmap;
 mod trim;
 mod watch;
@@ -48,6 +49,7 @@ pub(crate) use access::calls;
 pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub use precheck::execute;
 pub use scrub_writes::{clear_overlaps, record_chosen, record_digests, record_replaced, record_snapset, unshare_head};
+pub(crate) use snapset_splices::SPLICES_ATTRS;
 pub use trim::{TrimError, trim_clone};
 pub use watch::{record_silence, remove_watches};
 
@@ -88,6 +90,8 @@ pub struct OpEnv<'a> {
     /// The findings of the last scrub in this interval.
     pub scrub_results: Option<&'a crate::scrub::Results>,
     pub same_interval_since: Epoch,
+    /// Of objects with a later version, only the changes of the snapset need be written; `None` if of none.
+    pub splice_snapsets_after: Option<EVersion>,
 }
 
 impl OpEnv<'_> {

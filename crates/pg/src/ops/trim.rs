@@ -169,7 +169,7 @@ fn account_removal(set: &mut SnapSet, clone: SnapId, stats: &mut ObjectStatSum) 
     let overlap = set.clone_overlap.remove(&clone).unwrap_or_default();
     if let Some(older) = at.checked_sub(1).map(|i| set.clones[i]) {
         stats.num_bytes -= bytes(set, older);
-        set.clone_overlap.entry(older).or_default().intersection_of(&overlap);
+        Arc::make_mut(set.clone_overlap.entry(older).or_default()).intersection_of(&overlap);
         stats.num_bytes += bytes(set, older);
     }
     set.clones.remove(at);

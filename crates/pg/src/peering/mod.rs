@@ -18,6 +18,7 @@ use crate::env::Env;
 use crate::injected_bugs::{self, Bug};
 use crate::interval::PriorSet;
 use crate::old_copy::KEEPS_OLD_DATA;
+use crate::ops::SPLICES_ATTRS;
 use crate::primary::{Phase, Primary};
 
 mod accept_copy;
@@ -240,6 +241,7 @@ impl Primary {
     pub(crate) fn on_info(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, tid: u64, m: &MOSDPGInfo2) {
         if !pg.is_old(m.epoch_sent, m.min_epoch) && self.is_active() {
             self.peers.keep_old_data.extend((tid & KEEPS_OLD_DATA != 0).then_some(from));
+            self.peers.splice_attrs.extend((tid & SPLICES_ATTRS != 0).then_some(from));
             self.replica_activated(pg, env, from, m);
         }
     }

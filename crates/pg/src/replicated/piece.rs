@@ -24,6 +24,7 @@ use crate::env::{Env, PgOutput};
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::ops::limits::pairs_bytes;
 use crate::primary::Primary;
+use crate::snap_recovery::for_receiver;
 
 /// If attributes and omap header have more bytes than this, the omap begins in the next piece.
 const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
@@ -154,7 +155,7 @@ impl PgCopy {
         let oi: ObjectInfo = denc::from_bytes(raw).ok()?;
         let ss = match soid.is_snap() {
             true => self.family(env, soid),
-            false => ss.and_then(|raw| denc::from_bytes::<SnapSet>(raw).ok()).unwrap_or_default(),
+            false => ss.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default(),
         };
         let copy_subset = if size > 0 { IntervalSet::from_iter([(0, size)]) } else { IntervalSet::new() };
         let version = oi.version;
@@ -219,7 +220,7 @@ impl PgCopy {
         let mut push = PushOp {
             soid: info.soid.clone(),
             version: info.version,
-            recovery_info: info.clone(),
+            recovery_info: for_receiver(info),
             before_progress: before.clone(),
             ..PushOp::default()
         };

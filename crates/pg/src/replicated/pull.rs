@@ -14,7 +14,7 @@ use crate::lost::revert_attrs;
 use crate::primary::Primary;
 use crate::replica::{Phase, Replica};
 use crate::shared_blocks::take_from;
-use crate::snap_recovery::{provides_all, to_send};
+use crate::snap_recovery::{for_receiver, provides_all, to_send};
 
 /// Which of our own data a pull may use in place of the source's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +188,8 @@ impl Primary {
     }
 
     pub(super) fn next_pull(&self, pg: &PgCopy, env: &Env, soid: &HObject, t: &Transfer) -> MOSDPGPull {
-        let pull = PullOp { soid: soid.clone(), recovery_info: t.info.clone(), recovery_progress: t.progress.clone() };
+        let pull =
+            PullOp { soid: soid.clone(), recovery_info: for_receiver(&t.info), recovery_progress: t.progress.clone() };
         pg.pull_message(pull, self.piece_max_bytes(pg, env, soid))
     }
 }

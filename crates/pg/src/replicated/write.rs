@@ -219,6 +219,9 @@ impl Primary {
         }
         let sent = Sent { reqid, poid, creates, entries, data };
         let need = if env.space.is_low() { space_needed(env.store, pg.coll(), &ws.txn) } else { 0 };
+        if ws.leaves_out_snapset() {
+            pg.contexts.resend_snapsets();
+        }
         self.log_write(pg, env, ws.log, ws.contexts, &ws.stats);
         pg.txn.append(ws.txn);
         pg.dirty.fast = true;

@@ -191,7 +191,7 @@ impl Reader {
 fn is_salvaged_from(copy: &ObjectRecoveryInfo, other: &ObjectRecoveryInfo) -> bool {
     let claims = |info: &ObjectRecoveryInfo| {
         let overlap = info.ss.clones.last().and_then(|clone| info.ss.clone_overlap.get(clone));
-        (info.oi.test_flag(object_flag::DATA_DIGEST), overlap.filter(|_| info.soid.is_head()).map(IntervalSet::size))
+        (info.oi.test_flag(object_flag::DATA_DIGEST), overlap.filter(|_| info.soid.is_head()).map(|o| o.size()))
     };
     (copy.version, copy.size) == (other.version, other.size) && claims(copy) < claims(other)
 }

@@ -6,6 +6,8 @@
 //!    the others only where they are unreadable, and if peering rolled a write back, that would remove the only whole copy.
 //! 3. When all members have it, it gets a new version, so that the copies on other OSDs count as outdated.
 
+use std::sync::Arc;
+
 use denc::to_bytes;
 use messages::{ObjectRecoveryInfo, ObjectRecoveryProgress, PushOp};
 use os::{ReadError, TxOp};
@@ -102,7 +104,7 @@ impl Primary {
         }
         // Less is shared, so more bytes count.
         pg.info.stats.stats_invalid = true;
-        let mut family = pg.family(env, soid);
+        let mut family = Arc::unwrap_or_clone(pg.family(env, soid));
         if soid.is_head() || !unshare(&mut family, soid.snap, lost) {
             return None;
         }
@@ -144,7 +146,7 @@ impl PgCopy {
         if !lost.is_empty() {
             oi.clear_data_digest();
         }
-        if soid.is_head() && unshare(&mut ss, soid.snap, lost) {
+        if soid.is_head() && unshare(Arc::make_mut(&mut ss), soid.snap, lost) {
             attrs.insert(SS_ATTR.into(), to_bytes(&ss, features::ALL));
         }
         attrs.insert(OI_ATTR.into(), to_bytes(&oi, features::ALL));
@@ -160,7 +162,7 @@ fn unshare(family: &mut SnapSet, member: SnapId, ranges: &IntervalSet) -> bool {
     for clone in before.into_iter().chain([member]) {
         if let Some(overlap) = family.clone_overlap.get_mut(&clone) {
             let size = overlap.size();
-            overlap.subtract(ranges);
+            Arc::make_mut(overlap).subtract(ranges);
             is_changed |= overlap.size() < size;
         }
     }

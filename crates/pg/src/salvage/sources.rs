@@ -57,7 +57,7 @@ impl Primary {
 /// Our copy of the member that follows a clone. It has had its turn, and does not share the zeros that it may have got.
 fn newer_neighbour(pg: &PgCopy, env: &Env, clone: &HObject) -> Option<Source> {
     let family = pg.family(env, clone);
-    let shared = Some(family.clone_overlap.get(&clone.snap)?.clone());
+    let shared = Some(IntervalSet::clone(family.clone_overlap.get(&clone.snap)?));
     let soid = clone.with_snap(family.clones.iter().copied().find(|snap| *snap > clone.snap).unwrap_or(SNAP_HEAD));
     let version = pg.stored_version(env.store, &soid).ok()??;
     let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());

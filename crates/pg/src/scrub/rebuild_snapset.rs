@@ -13,11 +13,12 @@
 //! Ceph has no such command; there, `ceph-objectstore-tool` must be used on each stopped OSD.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use node::Level;
 use os::ReadError;
 use types::errno::{EBUSY, EINVAL, EIO, ENOENT, EPERM, EROFS};
-use types::{GHObject, HObject, IntervalSet, SNAP_HEAD, SnapId, SnapSet};
+use types::{GHObject, HObject, SNAP_HEAD, SnapId, SnapSet};
 
 use super::Kind;
 use super::results::Results;
@@ -147,7 +148,7 @@ impl PgCopy {
             }
             ssc.clones.push(snap);
             ssc.clone_size.insert(snap, size);
-            ssc.clone_overlap.insert(snap, IntervalSet::default());
+            ssc.clone_overlap.insert(snap, Arc::default());
             ssc.clone_snaps.insert(snap, snaps);
         }
         Ok(Rebuilt { head: ObjectContext { obs: ObjectState { exists: true, oi }, ssc: ssc.into() }, unindexed })

@@ -4,15 +4,13 @@
 //! A head and its clones form a family. A chunk has only whole families.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::from_bytes;
 use sorted::SortedSet;
 use types::scrub_result::snapset_error as err;
-use types::{
-    HObject, InconsistentSnapset, IntervalSet, ObjectInfo, ObjectStatSum, PgId, ScrubObject, SnapId, SnapSet,
-    object_flag,
-};
+use types::{HObject, InconsistentSnapset, ObjectInfo, ObjectStatSum, PgId, ScrubObject, SnapId, SnapSet, object_flag};
 
 use crate::object::{OI_ATTR, SS_ATTR};
 
@@ -72,7 +70,7 @@ fn corrected(ss: &SnapSet, members: &[(&HObject, &ScrubObject)]) -> Option<SnapS
         }
         fixed.clone_size.insert(*clone, oi.size);
         if !overlap_fits(&fixed, *clone, oi.size) {
-            fixed.clone_overlap.insert(*clone, IntervalSet::default());
+            fixed.clone_overlap.insert(*clone, Arc::default());
         }
     }
     (fixed != *ss).then_some(fixed)

@@ -231,6 +231,13 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.snaps = known;
         }
         ["prune"] => c.prune_snaps(),
+        // Makes `n` snapshots, and writes to another block after each.
+        ["clones", name, n] => (0..num(n) as u64).for_each(|i| {
+            c.make_snap();
+            op(c, primary, name, write_at(i * os::BLOCK + 1, "x"));
+        }),
+        ["spliced"] => return Some(std::mem::take(&mut c.spliced).to_string()),
+        ["clones_described"] => return Some(c.most_clones_described.to_string()),
         ["snapq"] => return Some(c.snap_queue()),
         ["family", name, "on", osd] => return Some(c.family(num(osd), name)),
         ["get", name, "at", snap] => {
@@ -621,6 +628,7 @@ cases!(
     peering,
     recovery,
     old_copy,
+    snapset_splices,
     shared_blocks,
     pipelining,
     space,

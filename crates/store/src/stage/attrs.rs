@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::ByteStr;
+use os::Splice;
 use sorted::SortedMap;
 
 use super::{Stage, owned};
@@ -25,6 +26,25 @@ impl Stage<'_> {
             updated.map(|updated| *patch = updated).is_some()
         });
         onode.attrs.extend(attrs.iter().map(|(name, value)| (name.clone(), owned(value))));
+    }
+
+    /// False if the object is left without the attribute.
+    pub(super) fn splice_attr(&mut self, onode: &mut Onode, name: &ByteStr, splices: &[Splice]) -> bool {
+        // Taken out, so that it can be changed in place.
+        let Some((name, old)) = onode.attrs.remove_entry(name) else { return false };
+        let old_len = old.len();
+        let Some(new) = os::spliced(old, splices) else {
+            self.remove_attr(onode, &name);
+            return false;
+        };
+        if let Some(patch) = onode.patches.remove(&name) {
+            match patch.spliced(old_len, splices, &new) {
+                Some(updated) => drop(onode.patches.insert(name.clone(), updated)),
+                None => self.remove_base(&patch),
+            }
+        }
+        onode.attrs.insert(name, new);
+        true
     }
 
     pub(super) fn remove_attr(&mut self, onode: &mut Onode, name: &ByteStr) {

@@ -1,7 +1,9 @@
 //! Large attributes, such as the snapset of an object with many clones, are not logged with every write.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use os::{Coll, ObjectRange, ObjectRead, Residency, Transaction, TxOp};
+use os::{Coll, ObjectRange, ObjectRead, Residency, Splice, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{Options, Store};
 use types::{IntervalSet, SnapSet};
@@ -23,6 +25,11 @@ fn set(n: u64, value: &Bytes) -> TxOp {
     TxOp::SetAttrs { coll: COLL, oid: object(n), attrs: [("large".into(), value.clone())].into() }
 }
 
+fn splice(n: u64, at: usize, old: Bytes, new: Bytes) -> TxOp {
+    let splices = vec![Splice { at: at as u32, old, new }];
+    TxOp::SpliceAttr { coll: COLL, oid: object(n), name: "large".into(), splices }
+}
+
 fn get(store: &Store, n: u64) -> Option<Bytes> {
     store.attr(COLL, &object(n), b"large").unwrap()
 }
@@ -32,11 +39,11 @@ fn write_block(set: &mut SnapSet, rng: &mut Rng, is_after_snapshot: bool) -> Byt
     if is_after_snapshot {
         set.seq += 1;
         set.clones.push(set.seq);
-        set.clone_overlap.insert(set.seq, IntervalSet::from_iter([(0, 4 << 20)]));
+        set.clone_overlap.insert(set.seq, IntervalSet::from_iter([(0, 4 << 20)]).into());
         set.clone_size.insert(set.seq, 4 << 20);
         set.clone_snaps.insert(set.seq, vec![set.seq]);
     }
-    set.clone_overlap.get_mut(&set.seq).unwrap().erase(4096 * rng.below(1024), 4096);
+    Arc::make_mut(set.clone_overlap.get_mut(&set.seq).unwrap()).erase(4096 * rng.below(1024), 4096);
     denc::to_bytes(set, 0)
 }
 
@@ -79,6 +86,8 @@ fn a_clone_keeps_a_large_attribute_whatever_becomes_of_its_source() {
         TxOp::MoveRename { coll, oid: oid.clone(), dest_coll: coll, dest: object(2) },
         TxOp::Clone { coll, oid: object(1), dest: oid.clone() },
         set(0, &"small".into()),
+        splice(0, 7, Bytes::new(), "added".into()),
+        splice(0, 7, "not there".into(), Bytes::new()),
     ] {
         let (disk, store, value) = with_base();
         commit(&store, vec![TxOp::Clone { coll, oid: oid.clone(), dest: object(1) }]);
@@ -90,11 +99,30 @@ fn a_clone_keeps_a_large_attribute_whatever_becomes_of_its_source() {
 }
 
 #[test]
+fn splices_change_a_large_attribute_and_store_little() {
+    let ((disk, store, value), mut rng) = (with_base(), Rng(2));
+    let (mut value, before) = (value.to_vec(), disk.wal.bytes_written());
+    for _ in 0..300 {
+        let at = rng.below(19_000) as usize;
+        let new: Bytes = (0..rng.below(40)).map(|_| rng.next() as u8).collect();
+        let old = value.splice(at..at + rng.below(30) as usize, new.clone()).collect();
+        commit(&store, vec![splice(0, at, old, new)]);
+    }
+    let each = (disk.wal.bytes_written() - before) / 300;
+    assert!(each < 7000, "{each} bytes for a splice");
+    assert!(get(&store, 0).unwrap() == value);
+    store.close().unwrap();
+    assert_eq!(findings(&disk), []);
+    assert!(get(&open(&disk), 0).unwrap() == value);
+}
+
+#[test]
 fn a_refused_transaction_leaves_a_large_attribute_as_it_was() {
     let (disk, store, value) = with_base();
-    let ops = vec![set(0, &value.slice(9000..)), TxOp::RmColl { coll: COLL }];
-    assert!(store.submit(0, &Transaction { ops }).is_err());
-    assert_eq!(get(&store, 0), Some(value));
+    for op in [set(0, &value.slice(9000..)), splice(0, 7, value.slice(7..9), "new".into())] {
+        assert!(store.submit(0, &Transaction { ops: vec![op, TxOp::RmColl { coll: COLL }] }).is_err());
+        assert_eq!(get(&store, 0).as_ref(), Some(&value));
+    }
     store.close().unwrap();
     assert_eq!(findings(&disk), []);
 }

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hasher};
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::{Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, Transaction, TxOp};
+use os::{Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, Splice, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{Geometry, Options, Role, Store, Superblock};
 use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid, op_flag};
@@ -157,6 +157,18 @@ fn large_attribute(rng: &mut Rng) -> Bytes {
     bytes.into()
 }
 
+/// Most of these fit a [`large_attribute`], unless earlier ones have moved its bytes.
+fn splices(rng: &mut Rng) -> Vec<Splice> {
+    let mut common = Rng(0);
+    let common: Bytes = (0..5000).map(|_| common.next() as u8).collect();
+    let mut splice = |from: u64| {
+        let at = (from + rng.below(400)) as usize;
+        let new = if rng.below(4) == 0 { value(rng, 400) } else { value(rng, 20) };
+        Splice { at: at as u32, old: common.slice(at..at + rng.below(2) as usize * 30), new }
+    };
+    vec![splice(0), splice(450)]
+}
+
 fn offset(rng: &mut Rng) -> u64 {
     match rng.below(4) {
         0 => 0,
@@ -178,7 +190,7 @@ fn length(rng: &mut Rng) -> u64 {
 pub fn op(rng: &mut Rng) -> TxOp {
     let (oid, dest) = (object(rng.below(5)), object(rng.below(5)));
     let coll = coll_of(rng, &oid);
-    match rng.below(46) {
+    match rng.below(49) {
         0 => TxOp::Touch { coll, oid },
         1 => TxOp::Create { coll, oid },
         2..12 => {
@@ -208,6 +220,7 @@ pub fn op(rng: &mut Rng) -> TxOp {
             let data = (0..len).map(|i| fill.wrapping_add(i + i / 4096) as u8).collect();
             TxOp::Write { coll, oid, off: 4096 * rng.below(80), data, fadvise: op_flag::FADVISE_DONTNEED }
         }
+        45..48 => TxOp::SpliceAttr { coll, oid, name: "key0".into(), splices: splices(rng) },
         _ => TxOp::SetAllocHint { coll, oid, object_size: 1, write_size: 1, flags: rng.below(1 << 10) as u32 },
     }
 }

@@ -177,6 +177,7 @@ impl Rig {
             copied: None,
             scrub_results: None,
             same_interval_since: 0,
+            splice_snapsets_after: Some(EVersion::ZERO),
         }
     }
 

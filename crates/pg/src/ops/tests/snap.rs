@@ -4,6 +4,7 @@ use types::errno::{EINVAL, ENOENT, EOLDSNAPC};
 use types::{LogOp, SNAP_DIR, osd_flag};
 
 use super::*;
+use crate::object::SS_ATTR;
 
 impl Rig {
     fn snaps(&mut self, seq: u64, snaps: &[u64]) {
@@ -132,7 +133,7 @@ impl Rig {
     }
 
     fn snapset(&self, oid: &str) -> types::SnapSet {
-        let raw = self.store.attr(Coll::Pg(self.msg.pgid), &self.object(oid).into(), crate::object::SS_ATTR.as_bytes());
+        let raw = self.store.attr(Coll::Pg(self.msg.pgid), &self.object(oid).into(), SS_ATTR.as_bytes());
         denc::from_bytes(raw.expect("memory").expect("a head")).expect("it decodes")
     }
 
@@ -322,4 +323,58 @@ fn the_store_gets_a_hint_again_after_it_has_lost_it_with_the_data() {
     assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [true, true]);
     assert_eq!(r.roll_back("o", 3), 0);
     assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [false, true]);
+}
+
+impl Rig {
+    /// An object whose twenty clones each lack two ranges of the next one.
+    fn with_many_clones() -> Self {
+        let mut r = Self::new();
+        assert_eq!(r.run("o", vec![write(999, "x")]), 0);
+        for snap in 1..=20 {
+            r.snaps(snap, &(1..=snap).rev().collect::<Vec<_>>());
+            assert_eq!(r.run("o", vec![write(snap, "a"), write(500 + snap, "b")]), 0);
+        }
+        r
+    }
+
+    /// Runs a write, and tells whether it has stored the whole snapset.
+    fn stores_whole_snapset(&mut self, ops: Vec<OsdOp>) -> bool {
+        assert_eq!(self.run("o", ops), 0);
+        assert_eq!(self.snapset("o"), *self.contexts.get(&self.object("o")).unwrap().ssc);
+        let has_it = |op: &TxOp| matches!(op, TxOp::SetAttrs { attrs, .. } if attrs.contains_key(SS_ATTR.as_bytes()));
+        self.last_txn.ops.iter().any(has_it)
+    }
+}
+
+#[test]
+fn a_write_stores_the_whole_snapset_only_if_more_than_the_newest_overlap_changes() {
+    let mut r = Rig::with_many_clones();
+    let rollback = OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 5 }, "");
+    for (ops, is_whole) in [
+        (vec![write(20, "a")], false),
+        (vec![write(0, "a")], false),
+        (vec![write(100, "ab"), write(999, "c")], false),
+        (vec![write(1, "over the range that was written first")], false),
+        (vec![xattr(op::SETXATTR, "x", b"1"), append("d")], false),
+        (vec![write_full("short")], false),
+        (vec![rollback], true),
+        (vec![plain(op::DELETE), write(0, "g")], true),
+        (vec![plain(op::DELETE)], true),
+        (vec![write(0, "i")], false),
+    ] {
+        assert_eq!(r.stores_whole_snapset(ops.clone()), is_whole, "{ops:?}");
+    }
+    r.snaps(22, &[20]);
+    assert!(r.stores_whole_snapset(vec![write(0, "a")]), "no clone, but another seq");
+    r.snaps(23, &[23, 20]);
+    assert!(r.stores_whole_snapset(vec![write(0, "a")]));
+}
+
+#[test]
+fn splices_keep_the_stored_snapset_right_after_any_writes() {
+    let mut r = Rig::with_many_clones();
+    for n in 0..300_u64 {
+        let (off, len) = (n * n * 7919 % 1000, 1 + n as usize * 31 % 7);
+        assert!(!r.stores_whole_snapset(vec![write(off, &"letters"[..len])]), "write {n}");
+    }
 }

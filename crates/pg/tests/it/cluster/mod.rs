@@ -112,6 +112,10 @@ pub struct Cluster {
     copied: Vec<Message>,
     /// Bytes of data in pushes.
     pub pushed: usize,
+    /// The most clones that a piece or a pull of a clone has described.
+    pub most_clones_described: usize,
+    /// How many writes for replicas had splices.
+    pub spliced: usize,
     /// Bytes of data that PGs have had read.
     pub bytes_read: u64,
     /// An OSD that confirms its activation as older versions do.
@@ -186,6 +190,8 @@ impl Cluster {
             asked: BTreeMap::new(),
             copied: Vec::new(),
             pushed: 0,
+            most_clones_described: 0,
+            spliced: 0,
             bytes_read: 0,
             older: None,
             sources_are_down: false,
@@ -315,6 +321,21 @@ impl Cluster {
         });
     }
 
+    fn count_snapsets(&mut self, body: &Body) {
+        let infos: Vec<_> = match body {
+            Body::MOSDPGPush(m) => m.pushes.iter().map(|push| &push.recovery_info).collect(),
+            Body::MOSDPGPull(m) => m.pulls.iter().map(|pull| &pull.recovery_info).collect(),
+            _ => Vec::new(),
+        };
+        for info in infos.into_iter().filter(|info| info.soid.is_snap()) {
+            self.most_clones_described = self.most_clones_described.max(info.ss.clone_snaps.len());
+        }
+        if let Body::MOSDRepOp(m) = body {
+            let txn: os::Transaction = denc::from_bytes(m.data.to_bytes()).expect("it decodes");
+            self.spliced += usize::from(txn.ops.iter().any(|op| matches!(op, os::TxOp::SpliceAttr { .. })));
+        }
+    }
+
     fn perform(&mut self, osd: OsdId, out: Vec<PgOutput>) {
         for output in out {
             let host = self.hosts.get_mut(&osd).expect("a host");
@@ -339,6 +360,7 @@ impl Cluster {
                         }
                         self.pushed += m.pushes.iter().map(|p| p.data.len()).sum::<usize>();
                     }
+                    self.count_snapsets(&msg.body);
                     self.net.push_back((osd, to, recoded(msg)));
                 }
                 PgOutput::ToClient { msg, .. } => {
