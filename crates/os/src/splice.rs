@@ -1,7 +1,7 @@
 //! Changes to parts of an attribute's value.
 
 use bytes::Bytes;
-use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
+use denc::{Decode, unframed};
 
 /// Replaces the bytes `old` by `new`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +11,8 @@ pub struct Splice {
     pub old: Bytes,
     pub new: Bytes,
 }
+
+unframed! { Splice; at: u32, old: Bytes, new: Bytes }
 
 impl Splice {
     /// Where the old bytes are.
@@ -45,21 +47,6 @@ pub fn spliced(value: Bytes, splices: &[Splice]) -> Option<Bytes> {
         value.splice(splice.range(), splice.new.iter().copied());
     }
     Some(value.into())
-}
-
-impl Encode for Splice {
-    fn encode(&self, e: &mut Encoder) {
-        e.u32(self.at);
-        e.put(&self.old);
-        e.put(&self.new);
-    }
-}
-
-impl Decode for Splice {
-    const MIN_SIZE: usize = 12;
-    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
-        Ok(Self { at: d.u32()?, old: d.get()?, new: d.get()? })
-    }
 }
 
 #[cfg(test)]
@@ -102,5 +89,13 @@ mod tests {
             moves += usize::from(value.as_ptr() != before);
         }
         assert!(moves <= 10, "{moves}");
+    }
+
+    #[test]
+    fn the_encoding_is_the_offset_and_then_the_old_and_the_new_bytes() {
+        let splice = Splice { at: 258, old: "ab".into(), new: "c".into() };
+        let encoded = Bytes::from_static(b"\x02\x01\0\0\x02\0\0\0ab\x01\0\0\0c");
+        assert_eq!((denc::to_bytes(&splice, 0), splice.bytes()), (encoded.clone(), encoded.len()));
+        assert_eq!(denc::from_bytes::<Splice>(encoded).unwrap(), splice);
     }
 }
