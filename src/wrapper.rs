@@ -15,6 +15,10 @@ macro_rules! leave_to {
             self.$inner.client_room()
         }
 
+        fn accesses(&self, store: &dyn os::ObjectRead, msg: &messages::Message) -> Vec<os::Access> {
+            self.$inner.accesses(store, msg)
+        }
+
         fn protection(&self) -> auth::Protection {
             self.$inner.protection()
         }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use auth::{CryptoKey, Protection};
 use bytes::Bytes;
 use messages::Message;
-use os::{Coll, ObjectRead, PoolCompression, ReadError, Transaction};
+use os::{Access, Coll, ObjectRead, PoolCompression, ReadError, Transaction};
 use types::options::Config;
 use types::{EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
 
@@ -258,6 +258,11 @@ pub enum Output {
         /// Read from the disk instead of a cache, for scrubs.
         fresh: bool,
     },
+    /// Gets into memory what the store needs for these accesses; `ReadDone` follows, without data or an error.
+    Prefetch {
+        token: Token,
+        accesses: Vec<Access>,
+    },
     AdminReply {
         id: u64,
         body: String,
@@ -368,6 +373,12 @@ pub trait Node {
         u64::MAX
     }
 
+    /// What the store will be needed for when the node handles this message, so that it can be prefetched. `store` must not
+    /// be waited for; if the answer depends on something that is prefetched first, it is asked for again afterwards.
+    fn accesses(&self, _store: &dyn ObjectRead, _msg: &Message) -> Vec<Access> {
+        Vec::new()
+    }
+
     /// How much is to be logged from now on.
     fn logging(&self) -> Logging {
         Logging::default()
@@ -394,6 +405,10 @@ impl<N: Node + ?Sized> Node for Box<N> {
 
     fn client_room(&self) -> u64 {
         (**self).client_room()
+    }
+
+    fn accesses(&self, store: &dyn ObjectRead, msg: &Message) -> Vec<Access> {
+        (**self).accesses(store, msg)
     }
 
     fn logging(&self) -> Logging {

@@ -23,7 +23,7 @@ pub use read::{
     BLOCK, CompressedSpace, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs,
     blocks_touched, prefix_end,
 };
-pub use read_through::ReadThrough;
-pub use residency::{ObjectRange, Residency};
+pub use read_through::{ColdStore, ReadThrough};
+pub use residency::{Access, AccessKind, Residency};
 pub use splice::{Splice, spliced};
 pub use transaction::{OBJECT_SIZE_MAX, Transaction, TxOp};

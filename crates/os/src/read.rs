@@ -5,7 +5,8 @@ use denc::ByteStr;
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
-use crate::Coll;
+use crate::residency::InMemory;
+use crate::{Coll, Residency};
 
 /// The unit in which objects share data.
 pub const BLOCK: u64 = 4096;
@@ -153,6 +154,11 @@ pub trait ObjectRead {
     /// The objects of a collection from `from` on in `ghobject_t` order, at most `max`, and the next object if there
     /// are more.
     fn list(&self, coll: Coll, from: &GHObject, max: usize) -> Result<(Vec<GHObject>, Option<GHObject>), ReadError>;
+
+    /// What of all this is in memory.
+    fn residency(&self) -> &dyn Residency {
+        &InMemory
+    }
 
     /// Total and used space.
     fn statfs(&self) -> Statfs;

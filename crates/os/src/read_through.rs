@@ -5,7 +5,7 @@ use denc::ByteStr;
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
-use crate::{Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs};
+use crate::{Access, Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Residency, Statfs};
 
 /// Who implements this has all of [`ObjectRead`].
 pub trait ReadThrough {
@@ -15,6 +15,37 @@ pub trait ReadThrough {
     /// Data that is known without it.
     fn known(&self, _coll: Coll, _oid: &GHObject, _off: u64, _len: u64) -> Option<Bytes> {
         None
+    }
+
+    /// What counts as in memory.
+    fn in_memory(&self) -> &dyn Residency {
+        self.below().residency()
+    }
+}
+
+/// For tests and simulations: a store that says it would wait for these accesses, and never does.
+pub struct ColdStore<'a> {
+    pub store: &'a dyn ObjectRead,
+    pub would_wait: &'a dyn Fn(&Access) -> bool,
+}
+
+impl Residency for ColdStore<'_> {
+    fn is_cold(&self) -> bool {
+        true
+    }
+
+    fn would_wait(&self, access: &Access) -> bool {
+        (self.would_wait)(access)
+    }
+}
+
+impl ReadThrough for ColdStore<'_> {
+    fn below(&self) -> &dyn ObjectRead {
+        self.store
+    }
+
+    fn in_memory(&self) -> &dyn Residency {
+        self
     }
 }
 
@@ -90,6 +121,10 @@ impl<T: ReadThrough> ObjectRead for T {
 
     fn list(&self, coll: Coll, from: &GHObject, max: usize) -> Result<(Vec<GHObject>, Option<GHObject>), ReadError> {
         self.below().list(coll, from, max)
+    }
+
+    fn residency(&self) -> &dyn Residency {
+        self.in_memory()
     }
 
     fn statfs(&self) -> Statfs {

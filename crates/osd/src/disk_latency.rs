@@ -48,11 +48,15 @@ impl Latency {
     }
 
     fn close_window(&mut self, now: Duration) {
-        let pending = self.measured.map_or(Duration::ZERO, |(_, began)| now.saturating_sub(began));
         let mean = self.sum.checked_div(self.count).unwrap_or_default();
         (self.sum, self.count) = (Duration::ZERO, 0);
-        self.mean = mean.max(if pending > WINDOW { pending } else { Duration::ZERO });
+        self.mean = mean.max(hanging_for(self.measured, now));
     }
+}
+
+/// The age of a request, unless it may still complete as usual.
+fn hanging_for(request: Option<(Token, Duration)>, now: Duration) -> Duration {
+    request.map(|(_, began)| now.saturating_sub(began)).filter(|age| *age > WINDOW).unwrap_or_default()
 }
 
 /// See the file's documentation.
@@ -60,6 +64,8 @@ impl Latency {
 pub(crate) struct DiskLatency {
     writes: Latency,
     reads: Latency,
+    /// One may consist of many reads, so it counts only if it hangs.
+    prefetch: Option<(Token, Duration)>,
     window_ends: Duration,
     ticked_at: Duration,
     warned_at: Option<Duration>,
@@ -79,7 +85,12 @@ impl DiskLatency {
         self.reads.begin(token, now);
     }
 
+    pub fn prefetch_submitted(&mut self, token: Token, now: Duration) {
+        self.prefetch.get_or_insert((token, now));
+    }
+
     pub fn read_done(&mut self, token: Token, now: Duration) {
+        self.prefetch.take_if(|(measured, _)| *measured == token);
         self.reads.end(|t| t == token, now);
     }
 
@@ -98,6 +109,7 @@ impl DiskLatency {
         if now > std::mem::replace(&mut self.ticked_at, now) + SUSPENDED {
             self.writes.forget_window();
             self.reads.forget_window();
+            self.prefetch = None;
         }
         if now < self.window_ends {
             return None;
@@ -105,6 +117,7 @@ impl DiskLatency {
         self.window_ends = now + WINDOW;
         self.writes.close_window(now);
         self.reads.close_window(now);
+        self.reads.mean = self.reads.mean.max(hanging_for(self.prefetch, now));
         let slow = self.writes.mean.max(self.reads.mean) >= SLOW;
         if !slow || self.warned_at.is_some_and(|at| now < at + WARN_INTERVAL) {
             return None;
@@ -186,5 +199,16 @@ mod tests {
         assert_eq!(d.tick(s(40.0)), None);
         assert_eq!(run(&mut d, 60), None);
         assert_eq!(d.write_mean(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_prefetch_counts_only_if_it_hangs() {
+        let mut d = DiskLatency::default();
+        d.tick(s(0.0));
+        d.prefetch_submitted(Token(1), s(1.0));
+        d.read_done(Token(1), s(6.0));
+        d.prefetch_submitted(Token(2), s(7.0));
+        assert_eq!(run(&mut d, 10), None);
+        assert!(run(&mut d, 20).expect("it has hung for 13 s").contains("a read 13.0 s"));
     }
 }

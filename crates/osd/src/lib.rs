@@ -62,9 +62,10 @@ use auth::Protection;
 use context::Cx;
 use heartbeat::Heartbeats;
 use maps::Maps;
+use messages::Message;
 use monclient::{MonAddr, MonClient};
 use node::{ConnId, Input, Listening, Logging, Node, Now, OpenFiles, Output, Timers, Token};
-use os::ObjectRead;
+use os::{Access, ObjectRead};
 use pg::scrub::ScrubSlots;
 use pg::track::Tracker;
 use pg::{Pg, PgConfig, PgOutput, Refusals, Tokens};
@@ -370,6 +371,7 @@ impl Node for Osd {
             Input::Committed(token) => self.committed(cx, token),
             Input::ReadDone { token, result } => {
                 self.disk_latency.read_done(token, now.mono);
+                self.removals.read_done(token);
                 if let Some(id) = self.reads.remove(&token) {
                     self.with_pg(cx, id, |pg, env| pg.read_done(env, token, result));
                 }
@@ -411,6 +413,10 @@ impl Node for Osd {
             _ => None,
         };
         [self.timers.next(), self.mon.next_wakeup(), heartbeat].into_iter().flatten().min()
+    }
+
+    fn accesses(&self, store: &dyn ObjectRead, msg: &Message) -> Vec<Access> {
+        pg::accesses(store, &self.pg_cfg, msg)
     }
 
     fn logging(&self) -> Logging {

@@ -99,6 +99,11 @@ impl Osd {
                 self.disk_latency.read_submitted(token, cx.now.mono);
                 cx.out.push(Output::Read { token, coll, oid, off, len, fresh });
             }
+            PgOutput::Prefetch { token, accesses } => {
+                self.reads.insert(token, id);
+                self.disk_latency.prefetch_submitted(token, cx.now.mono);
+                cx.out.push(Output::Prefetch { token, accesses });
+            }
             PgOutput::UpThru { want } => self.need_up_thru(cx, want),
             PgOutput::PgTemp { want, forced } => {
                 self.mon_requests.pg_temp.insert(id.pgid, (want, forced));

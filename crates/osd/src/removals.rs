@@ -20,6 +20,8 @@ pub(crate) struct Removals {
     /// PGs that want to delete a batch; with `false` if other OSDs wait for them.
     waiting: BTreeSet<(bool, SpgId)>,
     uncommitted: VecDeque<Token>,
+    /// While one PG waits for this, all do. Otherwise each would begin its own, and clients would wait behind them.
+    prefetch: Option<Token>,
 }
 
 impl Removals {
@@ -28,11 +30,15 @@ impl Removals {
     }
 
     pub fn is_runnable(&self) -> bool {
-        !self.waiting.is_empty() && self.uncommitted.len() < UNCOMMITTED_MAX
+        !self.waiting.is_empty() && self.uncommitted.len() < UNCOMMITTED_MAX && self.prefetch.is_none()
     }
 
     fn next(&mut self) -> Option<SpgId> {
         self.is_runnable().then(|| self.waiting.pop_first())?.map(|(_, id)| id)
+    }
+
+    pub fn read_done(&mut self, token: Token) {
+        self.prefetch.take_if(|awaited| *awaited == token);
     }
 
     pub fn committed(&mut self, up_to: Token) {
@@ -47,6 +53,7 @@ impl Osd {
         let before = self.submitted.len();
         self.with_pg(cx, id, Pg::delete_some);
         self.removals.uncommitted.extend(self.submitted.get(before).map(|(token, _)| *token));
+        self.removals.prefetch = self.pgs.get(&id).and_then(Pg::prefetch_of_deletion);
     }
 }
 
@@ -70,6 +77,10 @@ mod tests {
         };
         assert_eq!(run(&mut removals), [50, 0, 1, 2]);
         removals.committed(Token(2));
+        removals.prefetch = Some(Token(7));
+        removals.read_done(Token(6));
+        assert!(run(&mut removals).is_empty());
+        removals.read_done(Token(7));
         assert_eq!(run(&mut removals), [3, 4]);
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use messages::Message;
 use node::{ConnId, Level, Now, Token};
-use os::{Coll, ObjectRead, Transaction};
+use os::{Access, Coll, ObjectRead, Transaction};
 use osdmap::OsdMap;
 use sorted::SortedMap;
 use types::options::Config;
@@ -115,6 +115,11 @@ pub enum PgOutput {
         len: u64,
         /// From the disk itself, not from what memory keeps of it: for scrubs.
         fresh: bool,
+    },
+    /// See [`node::Output::Prefetch`]; `Pg::read_done` follows.
+    Prefetch {
+        token: Token,
+        accesses: Vec<Access>,
     },
     /// An object whose primary may be any OSD is to be copied here, with an [`ops::Fetch`](crate::ops::Fetch);
     /// `Pg::fetched` follows. Answers that come after the end of the interval do no harm.

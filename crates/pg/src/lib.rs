@@ -22,6 +22,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accesses;
 mod active;
 mod awaited;
 mod backfill;
@@ -60,6 +61,7 @@ mod perf_groups;
 mod persist;
 mod pg;
 mod pipelining;
+mod prefetch;
 mod primary;
 mod query;
 mod reads;
@@ -88,6 +90,7 @@ pub mod track;
 mod waiting;
 pub mod watch;
 
+pub use accesses::accesses;
 pub use client::waiting_op;
 pub use env::{ClockDelta, Env, MergeReady, PgConfig, PgOutput, Tokens};
 pub use lost::Lost;

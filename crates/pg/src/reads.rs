@@ -83,11 +83,13 @@ impl Reads {
 }
 
 impl Pg {
-    /// Answers `PgOutput::Read`.
+    /// Answers `PgOutput::Read` and `PgOutput::Prefetch`.
     pub fn read_done(&mut self, env: &mut Env, token: Token, result: Result<Option<Bytes>, ReadError>) {
         let pg = &mut self.pg;
         if let Some(id) = pg.reads.by_token.remove(&token) {
             self.client_read_done(env, id, token, result);
+        } else if self.role.ends_prefetch(token) {
+            // Trimming or deleting is runnable again.
         } else if self.role.scrub_read_done(env, token, &result) {
             self.step_scrub(env);
         } else if let Some((piece, state)) = pg.piece_read(env, token, result) {
@@ -132,6 +134,17 @@ impl Pg {
             (Role::Replica(r), None) => r.go_on_at_replica(pg, env, pending.op, pending.since),
             (Role::Replica(r), Some((soid, why))) => r.damaged_at_replica(pg, env, pending.op, &soid, &why),
             (Role::Deleting(_) | Role::Failed, _) => pg.send_to_primary(env, pending.op),
+        }
+    }
+}
+
+impl Role {
+    /// Whether trimming or deleting was waiting for this token.
+    fn ends_prefetch(&mut self, token: Token) -> bool {
+        match self {
+            Self::Primary(p) => p.trim.read_done(token),
+            Self::Deleting(d) => d.read_done(token),
+            Self::Replica(_) | Self::Failed => false,
         }
     }
 }

@@ -6,14 +6,16 @@
 
 use std::time::Duration;
 
-use node::Now;
-use os::{Coll, ObjectRead, TxOp};
+use node::{Now, Token};
+use os::{Access, AccessKind, Coll, ObjectRead, TxOp};
 use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals};
 
+use crate::accesses;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
 use crate::persist::{clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
+use crate::prefetch::Prefetch;
 use crate::replica;
 
 /// When to try again after objects could not be listed.
@@ -33,6 +35,7 @@ pub(crate) struct Deleting {
     not_before: Option<Duration>,
     /// How many objects were deleted since the last pause. A batch that was cut short needs none.
     since_pause: usize,
+    prefetch: Prefetch,
 }
 
 impl Pg {
@@ -60,7 +63,8 @@ impl Pg {
         pg.write_metadata();
         mark_deleting(pg.id, &mut pg.txn);
         let colls = vec![Coll::Temp(pg.id), pg.coll()];
-        self.role = Role::Deleting(Deleting { colls, next: GHObject::min(), not_before: None, since_pause: 0 });
+        let (next, prefetch) = (GHObject::min(), Prefetch::default());
+        self.role = Role::Deleting(Deleting { colls, next, not_before: None, since_pause: 0, prefetch });
         self.pg.entered(env, self.state_name());
     }
 
@@ -87,6 +91,11 @@ impl Pg {
             d.delete_some(&mut self.pg, env);
             self.finish(env);
         }
+    }
+
+    /// The prefetch for which [`Self::delete_some`] waits.
+    pub fn prefetch_of_deletion(&self) -> Option<Token> {
+        if let Role::Deleting(d) = &self.role { d.prefetch.running() } else { None }
     }
 
     /// Whether everything is deleted, or will be once the transaction under way has committed.
@@ -128,19 +137,29 @@ impl Deleting {
         self.not_before.take_if(|at| *at <= now.mono);
     }
 
+    /// Whether it was the deletion's prefetch that has ended.
+    pub fn read_done(&mut self, token: Token) -> bool {
+        self.prefetch.read_done(token)
+    }
+
     /// The collection of the next batch, if that may go now.
     fn next_coll(&self, now: Now) -> Option<Coll> {
-        self.colls.first().copied().filter(|_| self.not_before.is_none_or(|at| at <= now.mono))
+        let may_go = self.not_before.is_none_or(|at| at <= now.mono) && self.prefetch.running().is_none();
+        self.colls.first().copied().filter(|_| may_go)
     }
 
     fn delete_some(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let Some(coll) = self.next_coll(env.now) else { return };
+        let max = env.cfg.target_transaction_size;
+        if self.prefetch.postpones(env, [Access::new(coll, self.next.clone(), AccessKind::List { max })]) {
+            return;
+        }
         let batch = match env.store.collection_exists(coll) {
-            true => env.store.list(coll, &self.next, env.cfg.target_transaction_size),
+            true => env.store.list(coll, &self.next, max),
             false => Ok((Vec::new(), None)),
         };
         let (objects, next) = match batch {
-            Ok((objects, next)) => pg.shorten_batch(env, coll, objects, next),
+            Ok(batch) => batch,
             Err(e) => {
                 // Until all is gone, the copy must not count as removed.
                 self.not_before = Some(env.now.mono + RETRY);
@@ -148,6 +167,15 @@ impl Deleting {
                 return env.cluster_log(node::Level::Error, text);
             }
         };
+        let attrs = objects.iter().flat_map(|oid| accesses::of_change(coll, oid.clone(), AccessKind::Attrs));
+        if self.prefetch.postpones(env, attrs) {
+            return;
+        }
+        let (objects, next) = pg.shorten_batch(env, coll, objects, next);
+        let removals = objects.iter().map(|oid| Access::new(coll, oid.clone(), AccessKind::REMOVE));
+        if self.prefetch.postpones_last(env, removals) {
+            return;
+        }
         self.since_pause += objects.len();
         self.not_before = None;
         if next.is_none() || self.since_pause >= env.cfg.target_transaction_size {

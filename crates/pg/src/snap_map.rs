@@ -18,7 +18,7 @@ use std::fmt::Write;
 use bytes::Bytes;
 use denc::{ByteStr, Encode, Encoder};
 use node::Token;
-use os::{Coll, ObjectRead, ReadError, Transaction, TxOp, prefix_end};
+use os::{Access, AccessKind, Coll, ObjectRead, ReadError, Transaction, TxOp, prefix_end};
 use sorted::{SortedMap, SortedSet};
 use types::{GHObject, HObject, LogEntry, PgId, PoolId, SNAP_DIR, SNAP_HEAD, SnapId, SnapSet, features};
 
@@ -211,29 +211,53 @@ impl SnapMap {
     }
 }
 
-/// At most `max` clones of a PG that belong to `snap` (Ceph: `get_next_objects_to_trim`). The search begins near the
-/// clone that was trimmed `last`, so that it does not pass the removed keys of all earlier ones again and again.
-pub(crate) fn next_to_trim(
-    store: &dyn ObjectRead,
-    pgid: PgId,
-    bits: u32,
-    snap: SnapId,
+/// What [`SnapMap::current`] reads.
+pub(crate) fn entry_access(clone: &HObject) -> Access {
+    Access::new(Coll::Meta, mapper(), AccessKind::OmapKeys(vec![snaps_key(clone)]))
+}
+
+/// Finds the clones of a PG that belong to a snapshot (Ceph: `get_next_objects_to_trim`).
+pub(crate) struct CloneSearch {
+    /// Of the keys, in the order in which they are searched.
+    prefixes: Vec<Vec<u8>>,
+    /// Whether the first one had clones the last time.
+    is_resumed: bool,
     max: usize,
-    last: Option<&HObject>,
-) -> Result<Vec<HObject>, ReadError> {
-    let (mut found, mut prefixes) = (Vec::new(), pg_prefixes(pgid, bits));
-    let first = last.map(object_key).and_then(|key| prefixes.iter().position(|p| key.starts_with(p.as_bytes())));
-    prefixes.rotate_left(first.unwrap_or(0));
-    for prefix in prefixes {
-        let prefix = format!("{}{prefix}", snap_prefix(pgid.pool, snap)).into_bytes();
-        if found.len() >= max {
-            break;
-        }
-        let end = prefix_end(&prefix);
-        let (pairs, _) = store.omap_between(Coll::Meta, &mapper(), Some(&prefix), end.as_deref(), max - found.len())?;
-        found.extend(pairs.into_iter().filter_map(|(_, raw)| unframed::<SnapId, HObject>(raw)).map(|(_, clone)| clone));
+}
+
+impl CloneSearch {
+    /// For at most `max` clones. The search begins near the one that was trimmed `last`, so that it does not pass the removed
+    /// keys of all earlier ones again and again.
+    pub fn new(pgid: PgId, bits: u32, snap: SnapId, max: usize, last: Option<&HObject>) -> Self {
+        let mut prefixes = pg_prefixes(pgid, bits);
+        let first = last.map(object_key).and_then(|key| prefixes.iter().position(|p| key.starts_with(p.as_bytes())));
+        prefixes.rotate_left(first.unwrap_or(0));
+        let of_snap = snap_prefix(pgid.pool, snap);
+        let prefixes = prefixes.iter().map(|prefix| format!("{of_snap}{prefix}").into_bytes()).collect();
+        Self { prefixes, is_resumed: first.is_some(), max }
     }
-    Ok(found)
+
+    /// What [`Self::run`] will probably read.
+    pub fn accesses(&self) -> impl Iterator<Item = Access> {
+        self.prefixes.iter().take(if self.is_resumed { 1 } else { usize::MAX }).map(|prefix| {
+            let (from, before) = (prefix.as_slice().into(), prefix_end(prefix).map(ByteStr::from));
+            Access::new(Coll::Meta, mapper(), AccessKind::OmapRange { from, before, max: self.max })
+        })
+    }
+
+    pub fn run(&self, store: &dyn ObjectRead) -> Result<Vec<HObject>, ReadError> {
+        let mut found = Vec::new();
+        for prefix in &self.prefixes {
+            if found.len() >= self.max {
+                break;
+            }
+            let (end, left) = (prefix_end(prefix), self.max - found.len());
+            let (pairs, _) = store.omap_between(Coll::Meta, &mapper(), Some(prefix), end.as_deref(), left)?;
+            let entries = pairs.into_iter().filter_map(|(_, raw)| unframed::<SnapId, HObject>(raw));
+            found.extend(entries.map(|(_, clone)| clone));
+        }
+        Ok(found)
+    }
 }
 
 /// The whole index of an OSD, for tests and tools: the snapshots of each clone, and the number of entries by snapshot,
@@ -320,8 +344,9 @@ mod tests {
         map.set(&a, [4, 3]);
         map.set(&b, [4]);
         apply(&mut map, &mut store, Transaction::new());
-        let trim =
-            |store: &MemStore, seed, snap| next_to_trim(store, PgId::new(2, seed), 1, snap, 9, None).expect("readable");
+        let trim = |store: &MemStore, seed, snap| {
+            CloneSearch::new(PgId::new(2, seed), 1, snap, 9, None).run(store).expect("readable")
+        };
         assert_eq!((trim(&store, 0, 4), trim(&store, 0, 3)), (vec![a.clone()], vec![a.clone()]));
         assert_eq!((trim(&store, 1, 4), trim(&store, 1, 3)), (vec![b.clone()], vec![]));
         assert_eq!(keys(&store).len(), 5);
@@ -359,7 +384,7 @@ mod tests {
         let mut txn = Transaction::new();
         txn.push(TxOp::Remove { coll: coll(), oid: a.clone().into() });
         apply(&mut map, &mut store, txn);
-        assert_eq!(next_to_trim(&store, PgId::new(2, 0), 1, 4, 9, None), Ok(vec![a]));
+        assert_eq!(CloneSearch::new(PgId::new(2, 0), 1, 4, 9, None).run(&store), Ok(vec![a]));
     }
 
     #[test]
@@ -369,6 +394,6 @@ mod tests {
         clones.iter().for_each(|clone| map.set(clone, [4]));
         apply(&mut map, &mut store, Transaction::new());
         let [a, b, c] = clones;
-        assert_eq!(next_to_trim(&store, PgId::new(2, 0), 1, 4, 9, Some(&b)), Ok(vec![b, c, a]));
+        assert_eq!(CloneSearch::new(PgId::new(2, 0), 1, 4, 9, Some(&b)).run(&store), Ok(vec![b, c, a]));
     }
 }

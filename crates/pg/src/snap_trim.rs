@@ -17,11 +17,12 @@
 
 use std::time::Duration;
 
-use node::{Level, Now};
-use os::ReadError;
+use node::{Level, Now, Token};
+use os::{Access, AccessKind};
 use sorted::SortedSet;
 use types::{HObject, IntervalSet, OsdReqId, SnapId, osdmap_flag, pg_state};
 
+use crate::accesses;
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
@@ -29,8 +30,9 @@ use crate::object::Lock;
 use crate::ops::{self, TrimError};
 use crate::persist;
 use crate::pg::Pg;
+use crate::prefetch::Prefetch;
 use crate::primary::Primary;
-use crate::snap_map;
+use crate::snap_map::CloneSearch;
 
 /// The pause after a round on a hard disk under client load, as a multiple of the round's duration, and its limit.
 const PAUSE_FACTOR: u32 = 4;
@@ -66,8 +68,9 @@ pub(crate) struct SnapTrim {
     last: Option<HObject>,
     /// The head whose lock the next round needs. Clients' operations on it wait until then.
     awaited: Option<HObject>,
-    /// When the writes of the last round were submitted.
+    /// When the last round began, with its prefetches.
     round_began: Duration,
+    prefetch: Prefetch,
     /// The last attempt failed on an object that needs repair.
     error: bool,
 }
@@ -97,7 +100,13 @@ impl SnapTrim {
 
     /// Whether [`Primary::trim_some`] has anything to do now.
     pub fn is_runnable(&self, now: Now) -> bool {
-        self.state == State::AwaitAsyncWork || self.next_wakeup().is_some_and(|at| at <= now.mono)
+        let is_due = self.state == State::AwaitAsyncWork || self.next_wakeup().is_some_and(|at| at <= now.mono);
+        is_due && self.prefetch.running().is_none()
+    }
+
+    /// Whether it was the trimming's prefetch that has ended.
+    pub fn read_done(&mut self, token: Token) -> bool {
+        self.prefetch.read_done(token)
     }
 
     /// How long to pause after the round that ends now.
@@ -132,16 +141,22 @@ impl Pg {
 }
 
 impl PgCopy {
-    /// At most `max` of the clones that belong to a snapshot.
-    fn clones_of(
-        &self,
-        env: &Env,
-        snap: SnapId,
-        max: usize,
-        last: Option<&HObject>,
-    ) -> Result<Vec<HObject>, ReadError> {
+    fn search_clones(&self, snap: SnapId, max: usize, last: Option<&HObject>) -> CloneSearch {
         let pgid = self.id.pgid;
-        snap_map::next_to_trim(env.store, pgid, pgid.split_bits(self.pool.pg_num), snap, max, last)
+        CloneSearch::new(pgid, pgid.split_bits(self.pool.pg_num), snap, max, last)
+    }
+
+    /// What it takes to remove those clones that go when the snapshot is trimmed from these. Reads their heads.
+    fn accesses_of_removals(&self, env: &Env, clones: &[HObject], snap: SnapId) -> Vec<Access> {
+        let (coll, removed) = (self.coll(), self.map.removed_snaps_queue.get(&self.id.pgid.pool));
+        let is_removed = |s: &SnapId| *s == snap || removed.is_some_and(|removed| removed.contains(*s));
+        let mut all = Vec::new();
+        for clone in clones {
+            for gone in ops::clones_to_remove(&self.family(env, clone), clone.snap, is_removed) {
+                all.extend(accesses::of_removal(coll, clone.with_snap(gone).into()));
+            }
+        }
+        all
     }
 
     /// Writes ignore the snapshots in the map's queue. Those that leave it must not get a clone from an older write,
@@ -225,6 +240,7 @@ impl Primary {
     /// Releases the slot and keeps the queue.
     fn pause_trimming(&mut self, pg: &mut PgCopy, env: &mut Env) {
         self.stop_awaiting(pg);
+        self.trim.prefetch = Prefetch::default();
         if self.trim.state != State::NotTrimming {
             env.out.push(PgOutput::CancelSnapTrim);
             self.set_trim_state(pg, env, State::NotTrimming);
@@ -270,9 +286,22 @@ impl Primary {
             self.kick_snap_trim(pg, env);
             return false;
         }
-        self.stop_awaiting(pg);
+        if !self.trim.prefetch.has_postponed() {
+            (self.trim.state, self.trim.round_began) = (State::AwaitAsyncWork, env.now.mono);
+        }
         let (snap, max) = (self.trim.snap, env.cfg.pg_max_concurrent_snap_trims.max(1));
-        match pg.clones_of(env, snap, max, self.trim.last.as_ref()) {
+        let search = pg.search_clones(snap, max, self.trim.last.as_ref());
+        // Clients must not wait for a prefetch. The round has had its own before it waited for the lock.
+        let may_wait = self.trim.awaited.is_none();
+        if may_wait && self.trim.prefetch.postpones(env, search.accesses()) {
+            return false;
+        }
+        let found = search.run(env.store);
+        if may_wait && self.prefetches_clones(pg, env, found.as_deref().unwrap_or_default()) {
+            return false;
+        }
+        self.stop_awaiting(pg);
+        match found {
             Ok(clones) if clones.is_empty() => self.snap_trimmed(pg, env),
             Ok(clones) => self.trim_clones(pg, env, &clones),
             Err(e) => self.trim_failed(pg, env, format!("cannot read the clones of snapshot {snap}: {e}")),
@@ -280,15 +309,30 @@ impl Primary {
         self.trim.is_runnable(env.now)
     }
 
+    /// Whether the round has to wait until the store has these clones in memory.
+    fn prefetches_clones(&mut self, pg: &PgCopy, env: &mut Env, clones: &[HObject]) -> bool {
+        let (coll, SnapTrim { prefetch, snap, .. }) = (pg.coll(), &mut self.trim);
+        let members = clones.iter().flat_map(|clone| [clone.clone(), clone.head()]);
+        prefetch.postpones(env, members.flat_map(|soid| accesses::of_change(coll, soid.into(), AccessKind::Attrs))) || {
+            let removals = pg.accesses_of_removals(env, clones, *snap);
+            prefetch.postpones_last(env, removals)
+        }
+    }
+
     /// The snapshot has no clones any longer. Most PGs have none for the next ones either, and these need no turn of
     /// their own.
     fn snap_trimmed(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let mut trimmed = Some(self.trim.snap);
+        self.trim.last = None;
         for _ in 0..=EMPTY_SNAPS_MAX {
             let Some(snap) = trimmed else { break };
             self.trim.queue.erase(snap, 1);
             pg.info.purged_snaps.insert_one(snap);
-            let is_empty = |snap: &SnapId| pg.clones_of(env, *snap, 1, None).is_ok_and(|clones| clones.is_empty());
+            let is_empty = |snap: &SnapId| {
+                let search = pg.search_clones(*snap, 1, None);
+                let is_in_memory = !search.accesses().any(|access| env.store.residency().would_wait(&access));
+                is_in_memory && search.run(env.store).is_ok_and(|clones| clones.is_empty())
+            };
             trimmed = self.trim.queue.range_start().filter(|_| pg.snap_map.is_stored()).filter(is_empty);
         }
         pg.dirty.info = true;
@@ -301,7 +345,7 @@ impl Primary {
     fn trim_clones(&mut self, pg: &mut PgCopy, env: &mut Env, clones: &[HObject]) {
         let mut in_flight = SortedSet::new();
         let mut locked = None;
-        (self.trim.round_began, self.trim.last) = (env.now.mono, clones.first().cloned());
+        self.trim.last = clones.first().cloned();
         for clone in clones {
             let head = clone.head();
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Coll, MemStore, ObjectRange, ObjectRead, PoolCompression, ReadError, Residency, Transaction};
+use os::{Access, Coll, MemStore, ObjectRead, PoolCompression, ReadError, Transaction};
 use store::ReadRequest;
 use tokio::sync::mpsc;
 use types::GHObject;
@@ -72,11 +72,6 @@ pub trait Disk {
     /// Reads, including all submitted transactions.
     fn reader(&self) -> &dyn ObjectRead;
 
-    /// What of it is in memory.
-    fn residency(&self) -> &dyn Residency {
-        &InMemory
-    }
-
     /// Reads data; `None` if that would have to wait for the disk.
     fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>>;
 
@@ -124,21 +119,8 @@ pub trait BulkRead: Send + Sync {
         None
     }
 
-    /// Reads what [`Residency::would_wait`] is about.
-    fn prefetch(&self, _range: &ObjectRange) {}
-}
-
-/// For a disk that never has to wait.
-struct InMemory;
-
-impl Residency for InMemory {
-    fn is_cold(&self) -> bool {
-        false
-    }
-
-    fn would_wait(&self, _: &ObjectRange) -> bool {
-        false
-    }
+    /// Reads what [`os::Residency::would_wait`] is about.
+    fn prefetch(&self, _accesses: &[Access]) {}
 }
 
 /// A disk in memory, which loses everything at the end: for clients, which store nothing, and for tests.
@@ -209,10 +191,6 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
 
     fn reader(&self) -> &dyn ObjectRead {
         (**self).reader()
-    }
-
-    fn residency(&self) -> &dyn Residency {
-        (**self).residency()
     }
 
     fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {

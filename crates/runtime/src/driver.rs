@@ -343,7 +343,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     /// Handles all pending inputs.
     fn settle(&mut self) {
-        while let Some(input) = self.shell.next_input(self.mono, self.disk.residency()) {
+        while let Some(input) = self.shell.next_input(self.mono, self.disk.reader()) {
             self.handle(input);
         }
         self.perform_all();
@@ -390,7 +390,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             Effect::Read { token, coll, oid, off, len, fresh } => {
                 self.read(ReadRequest { token: token.0, coll, oid, off, len }, fresh);
             }
-            Effect::Prefetch { id, ranges } => self.prefetch(id, ranges),
+            Effect::Prefetch { id, accesses } => self.prefetch(id, accesses),
             Effect::Dial { link, addr } => self.dial(link, addr),
             Effect::Hangup { link, unsent } => self.sockets.hang_up(link, unsent),
             Effect::Lend { link, worker, lent } => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Coll, ObjectRange, ObjectRead, PoolCompression, ReadError, Residency, Transaction};
+use os::{Access, Coll, ObjectRead, PoolCompression, ReadError, Transaction};
 use store::{OpenError, Options, ReadRequest, Reader, RingReads, Store, StoreEvent};
 use types::GHObject;
 
@@ -91,10 +91,6 @@ impl Disk for StoreDisk {
         &self.reader
     }
 
-    fn residency(&self) -> &dyn Residency {
-        &self.reader
-    }
-
     fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {
         self.reader.try_read_now(coll, oid, off, len).map(Ok)
     }
@@ -132,13 +128,10 @@ impl BulkRead for Reader {
     }
 
     fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Bytes> {
-        if self.is_cold() && self.would_wait(&ObjectRange { coll, oid: oid.clone(), off, len, is_written: false }) {
-            return None;
-        }
         self.try_read_now(coll, oid, off, len).flatten()
     }
 
-    fn prefetch(&self, range: &ObjectRange) {
-        Reader::prefetch(self, range);
+    fn prefetch(&self, accesses: &[Access]) {
+        Reader::prefetch(self, accesses);
     }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use messages::{Message, MessageFrame};
 use msgr::{LinkError, TxQueue};
 use node::{Endpoint, Level, Token};
-use os::{Coll, ObjectRange, PoolCompression, Transaction};
+use os::{Access, Coll, PoolCompression, Transaction};
 use types::GHObject;
 
 use crate::{Lent, LinkId, PrefetchId};
@@ -31,11 +31,11 @@ pub enum Effect {
         len: u64,
         fresh: bool,
     },
-    /// Read what the store needs for these ranges, on another thread. Answer with
+    /// Read what the store needs for these accesses, on another thread. Answer with
     /// [`Shell::prefetched`](crate::Shell::prefetched).
     Prefetch {
         id: PrefetchId,
-        ranges: Vec<ObjectRange>,
+        accesses: Vec<Access>,
     },
     AdminReply {
         id: u64,

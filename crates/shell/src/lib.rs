@@ -35,7 +35,7 @@ use foldhash::HashMap;
 use messages::{Body, DecodeError, Message, MessageFrame};
 use msgr::{Action, AuthVerdict, ConnKey, Credentials, Event, LinkError, Messenger, TxQueue};
 use node::{AuthReply, ConnId, Dest, Endpoint, Input, Level, Node, Now, OpenFiles, Output, Peer, Token};
-use os::{ObjectRead, Residency};
+use os::ObjectRead;
 use types::{ENTITY_TYPE_CLIENT, EntityAddrVec, EntityName};
 
 mod address;
@@ -61,7 +61,7 @@ use awaiting_commit::{Committed, SendsAwaitingCommit};
 use flow::Flow;
 use keys::{Admitted, Keys, Request, Verified};
 use lending::Lending;
-use prefetch::Prefetching;
+use prefetch::{Prefetching, Requester};
 use read_ahead::{Ahead, WithAhead};
 use worker::Report;
 
@@ -244,24 +244,30 @@ impl<N: Node> Shell<N> {
     }
 
     /// The next input for the node. Messages for which `store` would wait come after an [`Effect::Prefetch`].
-    pub fn next_input(&mut self, now: Duration, store: &dyn Residency) -> Option<Input> {
+    pub fn next_input(&mut self, now: Duration, store: &dyn ObjectRead) -> Option<Input> {
         loop {
+            self.prefetching.go_on(store.residency(), &|msg| self.node.accesses(store, msg));
+            let started = std::iter::from_fn(|| self.prefetching.next_started());
+            self.effects.extend(started.map(|(id, accesses)| Effect::Prefetch { id, accesses }));
             if let Some(input) = self.prefetching.next_released() {
                 return Some(input);
             }
             let input = self.next_arrived(now)?;
-            if let Some(input) = self.prefetching.admit(now, store, input) {
+            let accesses = |msg: &Message| self.node.accesses(store, msg);
+            if let Some(input) = self.prefetching.admit(now, store.residency(), &accesses, input) {
                 return Some(input);
             }
             // It may be outdated when its message is released.
             self.ahead = None;
-            self.effects.extend(self.prefetching.next_started().map(|(id, ranges)| Effect::Prefetch { id, ranges }));
         }
     }
 
     /// The driver has finished an [`Effect::Prefetch`], with or without success.
     pub fn prefetched(&mut self, id: PrefetchId) {
-        self.prefetching.done(id);
+        match id.0 {
+            Requester::Node(token) => self.push(Input::ReadDone { token, result: Ok(None) }),
+            Requester::Message(id) => self.prefetching.done(id),
+        }
     }
 
     /// How many more bytes of clients' requests are accepted.
@@ -593,6 +599,9 @@ impl<N: Node> Shell<N> {
             Output::Compress(pools) => Effect::Compress(pools),
             Output::CacheBytes(bytes) => Effect::CacheBytes(bytes),
             Output::Read { token, coll, oid, off, len, fresh } => Effect::Read { token, coll, oid, off, len, fresh },
+            Output::Prefetch { token, accesses } => {
+                Effect::Prefetch { id: PrefetchId(Requester::Node(token)), accesses }
+            }
             Output::AdminReply { id, body } => Effect::AdminReply { id, body },
             Output::Log { level, text } => Effect::Log { level, text },
             Output::Exit { code } => {

@@ -1,4 +1,5 @@
-//! Holds messages back while other threads read from the disk what the node will need for them.
+//! Holds messages back while other threads read from the disk what the node will need for them, as far as it can
+//! tell ([`node::Node::accesses`]).
 //!
 //! A node's look-ups in the store block its thread. If metadata is not in memory, the disk would get one request at a time,
 //! and every client and heartbeat would wait for it.
@@ -12,24 +13,33 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use messages::{Body, MOSDOp, MOSDRepOp, Message};
-use node::{ConnId, Endpoint, Input};
-use os::{Coll, ObjectRange, Residency, Transaction, TxOp};
-use types::osd_op::{OpArgs, op};
-use types::{GHObject, OsdOp};
+use messages::{Body, MOSDOp, Message};
+use node::{ConnId, Endpoint, Input, Token};
+use os::{Access, Residency};
 
 const HELD_MAX: Duration = Duration::from_secs(3);
 /// With this many requests held, no more are read from clients. More would not keep the disk busier.
 const REQUESTS_MAX: usize = 256;
-/// Only so many parts of a message are looked at.
-const RANGES_MAX: usize = 16;
 
 /// Identifies a prefetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PrefetchId {
+pub struct PrefetchId(pub(crate) Requester);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Requester {
+    Message(HeldId),
+    /// See [`node::Output::Prefetch`].
+    Node(Token),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct HeldId {
     conn: ConnId,
     number: u64,
 }
+
+/// See [`node::Node::accesses`].
+type Accesses<'a> = &'a dyn Fn(&Message) -> Vec<Access>;
 
 #[derive(Debug)]
 struct Held {
@@ -39,6 +49,8 @@ struct Held {
     since: Duration,
     /// What it takes of the room for clients' requests, if it is one.
     cost: Option<u64>,
+    /// The accesses that were looked at, and prefetched if necessary. That is done only once for each.
+    seen: Vec<Access>,
     is_ready: bool,
 }
 
@@ -50,7 +62,8 @@ pub(crate) struct Prefetching {
     next_number: u64,
     /// Inputs that the node gets before any others.
     released: VecDeque<Input>,
-    started: VecDeque<(PrefetchId, Vec<ObjectRange>)>,
+    started: VecDeque<(PrefetchId, Vec<Access>)>,
+    finished: Vec<HeldId>,
     /// The number and the size of clients' requests that are held.
     requests: usize,
     bytes: u64,
@@ -60,7 +73,7 @@ pub(crate) struct Prefetching {
 
 impl Prefetching {
     /// Returns the input if the node can have it now. Otherwise [`Self::next_released`] will. There must be none released.
-    pub fn admit(&mut self, now: Duration, store: &dyn Residency, input: Input) -> Option<Input> {
+    pub fn admit(&mut self, now: Duration, store: &dyn Residency, accesses: Accesses, input: Input) -> Option<Input> {
         match &input {
             Input::Connected { conn, via: Endpoint::Cluster, peer, .. } if peer.name.is_osd() => {
                 _ = self.osds.insert(*conn)
@@ -70,12 +83,13 @@ impl Prefetching {
         }
         match input {
             Input::Message { conn, via, ref msg } if self.may_hold(conn, via, msg) => {
-                let missing = missing_for(msg, store);
+                let seen = if store.is_cold() { accesses(msg) } else { Vec::new() };
+                let missing = missing_of(&seen, store);
                 if missing.is_empty() && !self.held.contains_key(&conn) {
                     return Some(input);
                 }
                 let Input::Message { msg, .. } = input else { unreachable!("it was matched as one") };
-                self.hold(now, conn, via, msg, missing);
+                self.hold(now, conn, via, msg, seen, missing);
                 return None;
             }
             _ if self.held.is_empty() => return Some(input),
@@ -100,15 +114,23 @@ impl Prefetching {
         }
     }
 
-    fn hold(&mut self, now: Duration, conn: ConnId, via: Endpoint, msg: Message, missing: Vec<ObjectRange>) {
+    fn hold(
+        &mut self,
+        now: Duration,
+        conn: ConnId,
+        via: Endpoint,
+        msg: Message,
+        seen: Vec<Access>,
+        missing: Vec<Access>,
+    ) {
         let cost = match &msg.body {
             Body::MOSDOp(m) if via == Endpoint::Public => Some(cost_of(m)),
             _ => None,
         };
         self.next_number += 1;
-        let held = Held { number: self.next_number, via, msg, since: now, cost, is_ready: missing.is_empty() };
+        let held = Held { number: self.next_number, via, msg, since: now, cost, seen, is_ready: missing.is_empty() };
         if !held.is_ready {
-            self.started.push_back((PrefetchId { conn, number: held.number }, missing));
+            self.started.push_back((PrefetchId(Requester::Message(HeldId { conn, number: held.number })), missing));
         }
         if let Some(cost) = held.cost {
             (self.requests, self.bytes) = (self.requests + 1, self.bytes + cost);
@@ -117,7 +139,7 @@ impl Prefetching {
     }
 
     /// The next prefetch for the driver to start.
-    pub fn next_started(&mut self) -> Option<(PrefetchId, Vec<ObjectRange>)> {
+    pub fn next_started(&mut self) -> Option<(PrefetchId, Vec<Access>)> {
         self.started.pop_front()
     }
 
@@ -126,11 +148,25 @@ impl Prefetching {
     }
 
     /// A prefetch has ended. Its message may be gone.
-    pub fn done(&mut self, id: PrefetchId) {
-        let Some(queue) = self.held.get_mut(&id.conn) else { return };
-        if let Ok(at) = queue.binary_search_by_key(&id.number, |held| held.number) {
-            queue[at].is_ready = true;
-            self.release_while(id.conn, |held| held.is_ready);
+    pub fn done(&mut self, id: HeldId) {
+        self.finished.push(id);
+    }
+
+    /// Releases the messages whose prefetch has ended, unless what it has read shows that they need more.
+    pub fn go_on(&mut self, store: &dyn Residency, accesses: Accesses) {
+        while let Some(id) = self.finished.pop() {
+            let Some(queue) = self.held.get_mut(&id.conn) else { continue };
+            let Ok(at) = queue.binary_search_by_key(&id.number, |held| held.number) else { continue };
+            let held = &mut queue[at];
+            let mut new = accesses(&held.msg);
+            new.retain(|access| !held.seen.contains(access));
+            let missing = missing_of(&new, store);
+            held.seen.extend(new);
+            held.is_ready = missing.is_empty();
+            match held.is_ready {
+                true => self.release_while(id.conn, |held| held.is_ready),
+                false => self.started.push_back((PrefetchId(Requester::Message(id)), missing)),
+            }
         }
     }
 
@@ -182,58 +218,16 @@ fn cost_of(m: &MOSDOp) -> u64 {
     m.memory_needed() + (names + size_of_val(&m.snaps[..]) + size_of_val(&m.ops[..])) as u64
 }
 
-/// The parts of objects that a message is about, and for which the store would wait.
-fn missing_for(msg: &Message, store: &dyn Residency) -> Vec<ObjectRange> {
-    let mut ranges = match &msg.body {
-        Body::MOSDOp(m) if store.is_cold() => ranges_of_request(m),
-        Body::MOSDRepOp(m) if store.is_cold() => ranges_of_write(m),
-        _ => return Vec::new(),
-    };
-    // One miss is enough to know: the prefetch looks at the rest.
-    let at_hand = ranges.iter().take_while(|range| !store.would_wait(range)).count();
-    ranges.split_off(at_hand)
-}
-
-/// The head stands for a snapshot, too: which clone has that is not known yet.
-fn ranges_of_request(m: &MOSDOp) -> Vec<ObjectRange> {
-    let part = |o: &OsdOp| {
-        let (off, len) = match o.args {
-            OpArgs::Extent { offset, length, .. } => (offset, length),
-            _ => (0, 0),
-        };
-        match o.op {
-            op::READ | op::SPARSE_READ => Some((off, if len == 0 { u64::MAX } else { len }, false)),
-            op::WRITE | op::ZERO => Some((off, len, true)),
-            op::TRUNCATE => Some((off, u64::MAX, true)),
-            op::WRITEFULL | op::DELETE => Some((0, u64::MAX, true)),
-            _ => None,
-        }
-    };
-    let (coll, oid) = (Coll::Pg(m.pgid), GHObject::from(m.hobj.head()));
-    let range = |(off, len, is_written)| ObjectRange { coll, oid: oid.clone(), off, len, is_written };
-    m.ops.iter().filter_map(part).chain([(0, 0, false)]).take(RANGES_MAX).map(range).collect()
-}
-
-fn ranges_of_write(m: &MOSDRepOp) -> Vec<ObjectRange> {
-    // The PG reports one that does not decode.
-    let txn: Transaction = denc::from_bytes(m.data.to_bytes()).unwrap_or_default();
-    let range = |op: TxOp| {
-        let (coll, oid, off, len) = match op {
-            TxOp::Write { coll, oid, off, data, .. } => (coll, oid, off, data.len() as u64),
-            TxOp::Zero { coll, oid, off, len } => (coll, oid, off, len),
-            TxOp::Truncate { coll, oid, size } => (coll, oid, size, u64::MAX),
-            TxOp::Remove { coll, oid } => (coll, oid, 0, u64::MAX),
-            TxOp::SetAttrs { coll, oid, .. } => (coll, oid, 0, 0),
-            _ => return None,
-        };
-        Some(ObjectRange { coll, oid, off, len, is_written: len > 0 })
-    };
-    txn.ops.into_iter().filter_map(range).take(RANGES_MAX).collect()
+/// The accesses from the first one on for which the store would wait. The prefetch looks at the rest.
+fn missing_of(accesses: &[Access], store: &dyn Residency) -> Vec<Access> {
+    accesses.iter().skip_while(|access| !store.would_wait(access)).cloned().collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use types::{EntityName, HObject, features};
+    use messages::MOSDRepOp;
+    use os::{AccessKind, Coll};
+    use types::{EntityName, HObject, OsdOp, op};
 
     use super::*;
 
@@ -247,8 +241,8 @@ mod tests {
             true
         }
 
-        fn would_wait(&self, range: &ObjectRange) -> bool {
-            range.oid.hobj.oid.as_bytes().starts_with(b"cold")
+        fn would_wait(&self, access: &Access) -> bool {
+            access.oid.hobj.oid.as_bytes().starts_with(b"cold")
         }
     }
 
@@ -256,11 +250,26 @@ mod tests {
         HObject { oid: name.into(), ..HObject::default() }
     }
 
+    fn attrs_of(name: &str) -> Access {
+        Access::new(Coll::Meta, object(name), AccessKind::Attrs)
+    }
+
+    fn accesses(msg: &Message) -> Vec<Access> {
+        let name = if let Body::MOSDOp(m) = &msg.body { m.hobj.oid.to_string() } else { "cold".into() };
+        vec![attrs_of(&name)]
+    }
+
+    fn done(p: &mut Prefetching, id: PrefetchId, accesses: Accesses) {
+        let Requester::Message(id) = id.0 else { unreachable!() };
+        p.done(id);
+        p.go_on(&Store, accesses);
+    }
+
     /// Sends a write of 100 bytes; returns whether the node gets it at once.
     fn write(p: &mut Prefetching, conn: u64, name: &str) -> bool {
         let ops = vec![OsdOp::extent(op::WRITE, 0, 100, vec![1u8; 100])];
         let msg = Message::new(MOSDOp { hobj: object(name), ops, ..MOSDOp::default() });
-        p.admit(NOW, &Store, Input::Message { conn: ConnId(conn), via: Endpoint::Public, msg }).is_some()
+        p.admit(NOW, &Store, &accesses, Input::Message { conn: ConnId(conn), via: Endpoint::Public, msg }).is_some()
     }
 
     fn released(p: &mut Prefetching) -> Vec<String> {
@@ -278,9 +287,9 @@ mod tests {
             [(1, "a"), (1, "cold1"), (1, "b"), (1, "cold2"), (2, "c")].map(|(conn, o)| write(&mut p, conn, o));
         assert_eq!(at_once, [true, false, false, false, true]);
         let [first, second] = [(); 2].map(|()| p.next_started().unwrap().0);
-        p.done(second);
+        done(&mut p, second, &accesses);
         assert!(released(&mut p).is_empty() && p.room(1000) < 700);
-        p.done(first);
+        done(&mut p, first, &accesses);
         assert_eq!(released(&mut p), ["cold1", "b", "cold2"]);
         assert_eq!((p.room(1000), p.next_deadline(), write(&mut p, 1, "d")), (1000, None, true));
     }
@@ -289,10 +298,10 @@ mod tests {
     fn messages_come_before_the_end_of_their_connection_unless_the_node_has_closed_it() {
         let mut p = Prefetching::default();
         assert!(!write(&mut p, 1, "cold1") && !write(&mut p, 2, "cold2"));
-        assert!(p.admit(NOW, &Store, Input::Reset { conn: ConnId(1) }).is_none());
+        assert!(p.admit(NOW, &Store, &accesses, Input::Reset { conn: ConnId(1) }).is_none());
         p.drop_conn(ConnId(2));
         while let Some((id, _)) = p.next_started() {
-            p.done(id);
+            done(&mut p, id, &accesses);
         }
         assert_eq!(released(&mut p), ["cold1", "Reset { conn: conn#1 }"]);
         assert_eq!(p.room(1000), 1000);
@@ -305,7 +314,7 @@ mod tests {
         assert_eq!(p.room(u64::MAX), 0);
         assert!(!write(&mut p, 2, "cold"));
         let (other, _) = std::iter::from_fn(|| p.next_started()).last().unwrap();
-        p.done(other);
+        done(&mut p, other, &accesses);
         p.wake(NOW + HELD_MAX / 2);
         assert_eq!((released(&mut p).len(), p.next_deadline()), (1, Some(NOW + HELD_MAX)));
         p.wake(NOW + HELD_MAX);
@@ -315,28 +324,35 @@ mod tests {
     #[test]
     fn what_does_not_count_against_the_room_is_held_only_for_osds() {
         let mut p = Prefetching::default();
-        let ops = vec![TxOp::Remove { coll: Coll::Meta, oid: object("cold").into() }];
-        let data = denc::to_bytes(&Transaction { ops }, features::ALL);
         let send = |p: &mut Prefetching, conn, via| {
-            let msg = MOSDRepOp { data: data.clone().into(), ..MOSDRepOp::default() }.into();
-            p.admit(NOW, &Store, Input::Message { conn: ConnId(conn), via, msg }).is_some()
+            let msg = MOSDRepOp::default().into();
+            p.admit(NOW, &Store, &accesses, Input::Message { conn: ConnId(conn), via, msg }).is_some()
         };
         assert!(!write(&mut p, 1, "cold") && !send(&mut p, 1, Endpoint::Public));
         assert_eq!((released(&mut p).len(), p.next_deadline()), (2, None));
         for (conn, name) in [(2, EntityName::client(7)), (3, EntityName::osd(1))] {
             let (addrs, entity, caps) = Default::default();
             let peer = node::Peer { name, addrs, features: 0, global_id: 0, entity, caps };
-            p.admit(NOW, &Store, Input::Connected { conn: ConnId(conn), via: Endpoint::Cluster, peer, incoming: true });
+            p.admit(
+                NOW,
+                &Store,
+                &accesses,
+                Input::Connected { conn: ConnId(conn), via: Endpoint::Cluster, peer, incoming: true },
+            );
             assert_eq!(send(&mut p, conn, Endpoint::Cluster), name.is_client());
         }
     }
 
     #[test]
-    fn a_replica_prefetches_what_the_transaction_changes() {
-        let (coll, oid) = (Coll::Meta, GHObject::from(object("cold")));
-        let ops = vec![TxOp::Write { coll, oid: oid.clone(), off: 512, data: vec![1; 512].into(), fadvise: 0 }];
-        let data = denc::to_bytes(&Transaction { ops }, features::ALL);
-        let missing = missing_for(&MOSDRepOp { data: data.into(), ..MOSDRepOp::default() }.into(), &Store);
-        assert_eq!(missing, [ObjectRange { coll, oid, off: 512, len: 512, is_written: true }]);
+    fn what_a_prefetch_brings_to_light_is_prefetched_too_but_nothing_twice() {
+        let mut p = Prefetching::default();
+        assert!(!write(&mut p, 1, "cold1"));
+        let now_known = |_: &Message| ["cold1", "warm", "cold2"].map(attrs_of).to_vec();
+        for name in ["cold1", "cold2"] {
+            let (id, accesses) = p.next_started().unwrap();
+            assert_eq!((accesses, released(&mut p).len()), (vec![attrs_of(name)], 0));
+            done(&mut p, id, &now_known);
+        }
+        assert_eq!((released(&mut p), p.next_started()), (vec!["cold1".to_owned()], None));
     }
 }

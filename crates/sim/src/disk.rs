@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Coll, MemStore, ObjectRead, PoolCompression, Transaction, TxOp};
+use os::{Access, Coll, MemStore, ObjectRead, PoolCompression, Transaction, TxOp};
 use sorted::SortedMap;
 use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Reader, Role, Store, Superblock};
@@ -25,6 +25,8 @@ pub trait SimStore {
     fn durable(&self) -> Option<&dyn ObjectRead> {
         None
     }
+    /// Reads what the accesses need.
+    fn prefetch(&self, _accesses: &[Access]) {}
     fn submit(&mut self, token: Token, txn: Transaction);
     /// Sets how later data is compressed.
     fn set_compression(&mut self, _pools: PoolCompression) {}
@@ -232,6 +234,10 @@ impl SimStore for StoreDisk {
 
     fn reader(&self) -> &dyn ObjectRead {
         &self.store().1
+    }
+
+    fn prefetch(&self, accesses: &[Access]) {
+        self.store().1.prefetch(accesses);
     }
 
     fn submit(&mut self, token: Token, txn: Transaction) {

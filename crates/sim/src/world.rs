@@ -144,7 +144,7 @@ pub struct World {
     limits: Limits,
     /// The number of workers that serve the clients of each OSD.
     pub workers: usize,
-    /// Out of 100 requests to an OSD, how many wait for a prefetch.
+    /// Out of 100 accesses of an OSD to its store, how many wait for a prefetch.
     pub cold_percent: u64,
     queue: BinaryHeap<Reverse<(Duration, u64)>>,
     events: BTreeMap<u64, Event>,

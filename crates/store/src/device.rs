@@ -107,6 +107,8 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn try_read_onto(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<bool> {
         self.read_onto(off, n, out).map(|()| true)
     }
+    /// Begins to read a range into the page cache, without waiting for it. Only a hint.
+    fn start_reading(&self, _off: u64, _n: usize) {}
 }
 
 /// The devices of one store.
@@ -551,6 +553,11 @@ impl BlockDevice for FileDevice {
         }
         self.missed.store(read < n, Ordering::Relaxed);
         Ok(read == n)
+    }
+
+    fn start_reading(&self, off: u64, n: usize) {
+        // SAFETY: the descriptor is open as long as `self` is, and no memory is passed.
+        unsafe { libc::posix_fadvise(self.file.as_raw_fd(), off as i64, n as i64, libc::POSIX_FADV_WILLNEED) };
     }
 }
 

@@ -142,6 +142,11 @@ pub fn numbered(id: u64, rest: &[u8]) -> Vec<u8> {
     out
 }
 
+/// The range of keys of an omap's rows from `from` on, end excluded.
+pub fn omap_bounds(id: u64, from: &[u8], before: Option<&[u8]>) -> (Vec<u8>, Vec<u8>) {
+    (numbered(id, from), before.map_or_else(|| numbered(id + 1, &[]), |before| numbered(id, before)))
+}
+
 /// The number in such a key, and the rest.
 pub fn parse_numbered(key: &[u8]) -> Option<(u64, &[u8])> {
     let (id, rest) = key.split_first_chunk()?;

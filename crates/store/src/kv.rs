@@ -54,7 +54,7 @@ pub enum KvError {
     BadCrc(Table),
     #[error("metadata: the tree in `kv` is damaged{0}; `spirula store repair` says what to do")]
     Damaged(String),
-    /// Only with [`Wait::No`].
+    /// Never with [`Wait::Yes`].
     #[error("metadata: it is not in memory")]
     NotInMemory,
 }
@@ -64,6 +64,8 @@ pub enum KvError {
 pub enum Wait {
     Yes,
     No,
+    /// No, but the disk begins to read what is missing.
+    Later,
 }
 
 impl KvError {
@@ -103,12 +105,12 @@ pub type Rows<'a> = Box<dyn Iterator<Item = Result<Row, KvError>> + 'a>;
 pub trait KvBase: Send + Sync + fmt::Debug {
     /// A [`RedbBase`] always waits.
     fn get(&self, table: Table, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError>;
-    /// Whether a reader has waited for the disk since the last call.
-    fn take_waited(&self) -> bool {
-        false
+    /// How often readers have waited for the disk since the last call.
+    fn take_waits(&self) -> u32 {
+        0
     }
     /// Rows in `from..to`.
-    fn range(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Rows<'_>, KvError>;
+    fn range(&self, table: Table, from: &[u8], to: &[u8], wait: Wait) -> Result<Rows<'_>, KvError>;
     /// Applies all changes and the mark atomically and durably.
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError>;
     /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. `gain_min`:

@@ -193,7 +193,7 @@ impl Layers {
     pub fn scan_all<E: From<KvError>>(&self, table: Table, each: &mut EachRow<'_, E>) -> Result<(), E> {
         let mut result = Ok(());
         // No key begins with 16 bytes of 0xff: the first ones hold a small number.
-        self.scan_rows(None, table, &[], &[0xff; 16], &mut |key, value| {
+        self.scan_rows(None, table, &[], &[0xff; 16], Wait::Yes, &mut |key, value| {
             result = each(key, value);
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -209,14 +209,27 @@ impl Layers {
         to: &[u8],
         each: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
+        match top {
+            Some(_) if from >= to => Ok(()),
+            Some(_) => self.scan_rows(top, table, from, to, Wait::Yes, each),
+            None => self.scan_and_remember(table, from, to, Wait::Yes, each),
+        }
+    }
+
+    /// As [`Self::scan`] without a transaction.
+    pub fn scan_and_remember(
+        &self,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        wait: Wait,
+        each: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), KvError> {
         if from >= to {
             return Ok(());
         }
-        if top.is_some() {
-            return self.scan_rows(top, table, from, to, each);
-        }
         let mut seen = KnownRange::new(table, from, to);
-        self.scan_below(table, from, to, &mut |key, value| {
+        self.scan_below(table, from, to, wait, &mut |key, value| {
             let flow = each(key, value);
             match &mut seen {
                 Some(seen) if flow.is_break() => seen.end_before(key),
@@ -236,18 +249,19 @@ impl Layers {
         table: Table,
         from: &[u8],
         to: &[u8],
+        wait: Wait,
         each: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
         let next_from = |from: &[u8]| self.scanned().next_isolated(table, from).filter(|key| **key < *to);
         let mut rest = from.to_vec();
         while let Some(key) = next_from(&rest) {
-            if self.get(table, &key)?.is_some_and(|value| each(&key, &value).is_break()) {
+            if self.look_up(table, &key, wait)?.is_some_and(|value| each(&key, &value).is_break()) {
                 return Ok(());
             }
             rest = key;
             rest.push(0);
         }
-        self.scan_rows(None, table, &rest, to, each)
+        self.scan_rows(None, table, &rest, to, wait, each)
     }
 
     fn scan_rows(
@@ -256,6 +270,7 @@ impl Layers {
         table: Table,
         from: &[u8],
         to: &[u8],
+        wait: Wait,
         each: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), KvError> {
         // Before this, all rows were removed.
@@ -265,7 +280,7 @@ impl Layers {
         let overlays = [&self.active].into_iter().chain(self.frozen.iter().rev().map(|o| &**o));
         let overlays = top.into_iter().map(|o| (o, from)).chain(overlays.map(|o| (o, start)));
         let mut layers: Vec<_> = overlays.map(|(o, from)| o.range(table, from, to).peekable()).collect();
-        let mut base = self.base.range(table, start, to)?;
+        let mut base = self.base.range(table, start, to, wait)?;
         let mut base_row = base.next().transpose()?;
         loop {
             let in_overlays = layers.iter_mut().filter_map(|l| l.peek().map(|(k, _)| *k)).min();

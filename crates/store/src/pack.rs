@@ -15,6 +15,7 @@ use crate::compress::Compressor;
 use crate::crc::crc32c;
 use crate::extent::Extent;
 use crate::key;
+use crate::kv::Wait;
 use crate::onode::{BLOCK, CHUNK_BLOCKS};
 use crate::state::Shared;
 
@@ -174,7 +175,7 @@ impl Shared {
     /// The allocation hints of an object; none if it does not exist or cannot be read, which applying the transaction
     /// will show.
     fn hints(&self, coll: Coll, oid: &GHObject) -> u32 {
-        let found = self.onode(&self.read_state(), &key::object(coll, oid));
+        let found = self.onode(&self.read_state(), &key::object(coll, oid), Wait::Yes);
         found.ok().flatten().map_or(0, |onode| onode.hints)
     }
 }

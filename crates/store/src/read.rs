@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use os::{Coll, ObjectRange, ReadError};
+use os::{Access, AccessKind, Coll, ReadError};
 use types::GHObject;
 
 use crate::alloc::Phys;
 use crate::buffers::ReadBuffer;
 use crate::crc::crc32c;
 use crate::extent::Extent;
-use crate::kv::{KvError, Table};
+use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
 use crate::patch::base_key;
 use crate::record::Piece;
@@ -102,16 +102,16 @@ pub fn blocks_in_row(table: Table, row: Bytes) -> Result<Chunk, KvError> {
 }
 
 /// An onode that is in no cache.
-pub fn read_onode(state: &State, key: &[u8]) -> Result<Option<Arc<Onode>>, KvError> {
-    let Some(row) = state.layers.get(Table::Object, key)? else { return Ok(None) };
+pub fn read_onode(state: &State, key: &[u8], wait: Wait) -> Result<Option<Arc<Onode>>, KvError> {
+    let Some(row) = state.layers.look_up(Table::Object, key, wait)? else { return Ok(None) };
     let mut onode: Onode = decode_row(Table::Object, row)?;
-    onode.complete(|id| state.layers.get(Table::Attribute, &base_key(id)))?;
+    onode.complete(|id| state.layers.look_up(Table::Attribute, &base_key(id), wait))?;
     Ok(Some(Arc::new(onode)))
 }
 
 /// A chunk that is in no cache; one without a row consists of holes.
-pub fn read_chunk(state: &State, id: u64, number: u64) -> Result<Arc<Chunk>, KvError> {
-    let row = state.layers.get(Table::Chunk, &chunk_key(id, number))?;
+pub fn read_chunk(state: &State, id: u64, number: u64, wait: Wait) -> Result<Arc<Chunk>, KvError> {
+    let row = state.layers.look_up(Table::Chunk, &chunk_key(id, number), wait)?;
     Ok(Arc::new(row.map(|row| decode_row(Table::Chunk, row)).transpose()?.unwrap_or_default()))
 }
 
@@ -137,21 +137,21 @@ impl Plan {
 
 impl Shared {
     /// The onode as of `state`.
-    pub fn onode(&self, state: &State, key: &[u8]) -> Result<Option<Arc<Onode>>, KvError> {
+    pub fn onode(&self, state: &State, key: &[u8], wait: Wait) -> Result<Option<Arc<Onode>>, KvError> {
         if let Some(found) = self.lock_onodes().get(key) {
             return Ok(found);
         }
-        let onode = read_onode(state, key)?;
+        let onode = read_onode(state, key, wait)?;
         self.lock_onodes().insert(key.to_vec(), onode.clone());
         Ok(onode)
     }
 
     /// The chunk as of `state`.
-    pub fn chunk(&self, state: &State, id: u64, number: u64) -> Result<Arc<Chunk>, KvError> {
+    pub fn chunk(&self, state: &State, id: u64, number: u64, wait: Wait) -> Result<Arc<Chunk>, KvError> {
         if let Some(found) = self.lock_chunks().get(&(id, number)) {
             return Ok(found);
         }
-        let chunk = read_chunk(state, id, number)?;
+        let chunk = read_chunk(state, id, number, wait)?;
         self.lock_chunks().insert((id, number), chunk.clone());
         Ok(chunk)
     }
@@ -163,21 +163,22 @@ impl Shared {
         onode: &Onode,
         chunk: &mut Option<(u64, Arc<Chunk>)>,
         i: u64,
+        wait: Wait,
     ) -> Result<Block, KvError> {
         if !onode.chunked {
             return Ok(onode.inline.get(usize::try_from(i).unwrap_or(usize::MAX)));
         }
         let number = i / CHUNK_BLOCKS;
         if chunk.as_ref().is_none_or(|(n, _)| *n != number) {
-            *chunk = Some((number, self.chunk(state, onode.chunk_id(number), number)?));
+            *chunk = Some((number, self.chunk(state, onode.chunk_id(number), number, wait)?));
         }
         Ok(chunk.as_ref().map_or(Block::default(), |(_, c)| c.get((i % CHUNK_BLOCKS) as usize)))
     }
 
     /// The blocks that overlap a range of bytes.
-    fn blocks_in(&self, state: &State, onode: &Onode, off: u64, end: u64) -> Result<Vec<Block>, KvError> {
+    fn blocks_in(&self, state: &State, onode: &Onode, off: u64, end: u64, wait: Wait) -> Result<Vec<Block>, KvError> {
         let mut chunk = None;
-        (off / BLOCK..end.div_ceil(BLOCK)).map(|i| self.block_of(state, onode, &mut chunk, i)).collect()
+        (off / BLOCK..end.div_ceil(BLOCK)).map(|i| self.block_of(state, onode, &mut chunk, i, wait)).collect()
     }
 
     /// Appends blocks to `out` and verifies them. Data that is still in `pending` is read from memory even with
@@ -269,13 +270,13 @@ impl Shared {
     }
 
     /// `None` if there is no such object.
-    pub fn plan(&self, state: &State, key: &[u8], off: u64, len: u64) -> Result<Option<Plan>, KvError> {
-        let Some(onode) = self.onode(state, key)? else { return Ok(None) };
+    pub fn plan(&self, state: &State, key: &[u8], off: u64, len: u64, wait: Wait) -> Result<Option<Plan>, KvError> {
+        let Some(onode) = self.onode(state, key, wait)? else { return Ok(None) };
         let end = off.saturating_add(len).min(onode.size);
         if off >= end {
             return Ok(Some(Plan { off: 0, end: 0, blocks: Vec::new() }));
         }
-        Ok(Some(Plan { off, end, blocks: self.blocks_in(state, &onode, off, end)? }))
+        Ok(Some(Plan { off, end, blocks: self.blocks_in(state, &onode, off, end, wait)? }))
     }
 
     pub fn read_object(
@@ -286,14 +287,18 @@ impl Shared {
         len: u64,
         from: Source,
     ) -> Result<Option<Bytes>, ReadError> {
-        if self.is_cold() {
-            // Transactions would wait while the plan reads metadata.
-            self.prefetch(&ObjectRange { coll, oid: oid.clone(), off, len, is_written: false });
-        }
-        let plan = || {
+        let look_up = |wait| {
             let state = self.read_state();
-            let Some(key) = state.key_in(coll, oid) else { return Ok(None) };
-            self.plan(&state, &key, off, len).map_err(|e| self.io_error(coll, oid, off, e))
+            state.key_in(coll, oid).map_or(Ok(None), |key| self.plan(&state, &key, off, len, wait))
+        };
+        let plan = || {
+            let mut found = look_up(Wait::No);
+            if matches!(found, Err(KvError::NotInMemory)) {
+                // Transactions would wait while the plan reads metadata.
+                self.prefetch(&[Access::new(coll, oid.clone(), AccessKind::Read { off, len })]);
+                found = look_up(Wait::Yes);
+            }
+            found.map_err(|e| self.io_error(coll, oid, off, e))
         };
         let Some(mut now) = plan()? else { return Ok(None) };
         let mut has_failed = false;
@@ -317,7 +322,7 @@ impl Shared {
     pub fn try_read_object(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Option<Bytes>> {
         let state = self.read_state();
         let Some(key) = state.key_in(coll, oid) else { return Some(None) };
-        let Some(plan) = self.plan(&state, &key, off, len).ok()? else { return Some(None) };
+        let Some(plan) = self.plan(&state, &key, off, len, Wait::No).ok()? else { return Some(None) };
         // Each read for a client is tried this way first.
         self.cache_credit.note_read(plan.bytes() as u64);
         let mut buffer = ReadBuffer::new(plan.bytes());

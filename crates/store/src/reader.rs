@@ -5,14 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::{
-    Coll, FasterDevices, ObjectRange, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Residency, Statfs,
-};
+use os::{Access, Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Residency, Statfs};
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
 use crate::key;
-use crate::kv::Table;
+use crate::kv::{Table, Wait};
 use crate::onode::{BLOCK, Onode};
 use crate::read::Source;
 use crate::state::{Shared, State};
@@ -38,10 +36,10 @@ impl Reader {
         self.shared.read_object(coll, oid, off, len, Source::Disk)
     }
 
-    /// Reads from the disk what the store would otherwise wait for to find or change this range. Transactions go on
+    /// Reads from the disk what the store would otherwise wait for during these accesses. Transactions go on
     /// meanwhile.
-    pub fn prefetch(&self, range: &ObjectRange) {
-        self.shared.prefetch(range);
+    pub fn prefetch(&self, accesses: &[Access]) {
+        self.shared.prefetch(accesses);
     }
 
     fn onode(&self, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
@@ -51,7 +49,7 @@ impl Reader {
     /// For callers that go on to read its rows, which must be of the same state.
     pub(crate) fn onode_in(&self, state: &State, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {
         let Some(key) = state.key_in(coll, oid) else { return Ok(None) };
-        self.shared.onode(state, &key).map_err(|e| self.shared.io_error(coll, oid, 0, e))
+        self.shared.onode(state, &key, Wait::Yes).map_err(|e| self.shared.io_error(coll, oid, 0, e))
     }
 }
 
@@ -60,12 +58,16 @@ impl Residency for Reader {
         self.shared.is_cold()
     }
 
-    fn would_wait(&self, range: &ObjectRange) -> bool {
-        self.shared.would_wait(range)
+    fn would_wait(&self, access: &Access) -> bool {
+        self.shared.would_wait(access)
     }
 }
 
 impl ObjectRead for Reader {
+    fn residency(&self) -> &dyn Residency {
+        self
+    }
+
     fn statfs(&self) -> Statfs {
         self.shared.statfs()
     }
@@ -108,7 +110,7 @@ impl ObjectRead for Reader {
         while at < end {
             let i = at / BLOCK;
             let stop = end.min((i + 1) * BLOCK);
-            let block = self.shared.block_of(&state, &onode, &mut chunk, i);
+            let block = self.shared.block_of(&state, &onode, &mut chunk, i, Wait::Yes);
             if !block.map_err(|e| self.shared.io_error(coll, oid, at, e))?.is_hole() {
                 match out.last_mut() {
                     Some((start, n)) if *start + *n == at => *n += stop - at,
@@ -179,11 +181,10 @@ impl ObjectRead for Reader {
         let Some(id) = self.onode_in(&state, coll, oid)?.map(|o| o.omap_id).filter(|id| *id != 0) else {
             return Ok((page, more));
         };
-        let mut from = key::numbered(id, after.unwrap_or_default());
+        let (mut from, to) = key::omap_bounds(id, after.unwrap_or_default(), before);
         if after.is_some() {
             from.push(0);
         }
-        let to = before.map_or_else(|| key::numbered(id + 1, &[]), |before| key::numbered(id, before));
         let scanned = state.layers.scan(None, Table::Omap, &from, &to, &mut |k, v| {
             more = page.len() >= max;
             if more {

@@ -126,7 +126,7 @@ impl KvBase for RedbBase {
         found.map(|guard| unseal(table, key, guard.value())).transpose()
     }
 
-    fn range(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Rows<'_>, KvError> {
+    fn range(&self, table: Table, from: &[u8], to: &[u8], _: Wait) -> Result<Rows<'_>, KvError> {
         if from >= to {
             return Ok(Box::new(std::iter::empty()));
         }

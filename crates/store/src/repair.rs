@@ -202,6 +202,7 @@ mod tests {
     use crate::bitmap::Bitmap;
     use crate::device::BlockDevice;
     use crate::key;
+    use crate::kv::Wait;
     use crate::onode::{INLINE_SIZE, parse_chunk_key};
     use crate::patch::{LARGE_ATTRIBUTE, base_key};
     use crate::sim::SimDisk;
@@ -256,7 +257,8 @@ mod tests {
         BlockDevice::set_len(&*disk.block, superblock().size).unwrap();
 
         let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
-        let rows: Vec<_> = base.range(Table::Shared, &[], &[0xff; 16]).unwrap().map(Result::unwrap).collect();
+        let rows: Vec<_> =
+            base.range(Table::Shared, &[], &[0xff; 16], Wait::Yes).unwrap().map(Result::unwrap).collect();
         let [(key, row)] = &rows[..] else { panic!("{rows:?}") };
         let owners = change(denc::from_bytes(row.clone()).unwrap());
         let mut wrong = Overlay::default();
@@ -299,7 +301,7 @@ mod tests {
 
     fn rows(disk: &SimDisk, table: Table) -> Vec<kv::Row> {
         let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
-        let rows = base.range(table, &[], &[0xff; 16]).unwrap();
+        let rows = base.range(table, &[], &[0xff; 16], Wait::Yes).unwrap();
         rows.map(Result::unwrap).collect()
     }
 

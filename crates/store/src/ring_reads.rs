@@ -18,6 +18,7 @@ use io_uring::{IoUring, opcode, types};
 use os::Coll;
 
 use crate::buffers::ReadBuffer;
+use crate::kv::Wait;
 use crate::onode::{BLOCK, Block};
 use crate::read::{Plan, verify};
 use crate::reader::Reader;
@@ -127,7 +128,7 @@ impl RingReads {
     fn plan(&self, request: &ReadRequest) -> Option<Plan> {
         let state = self.shared.read_state();
         let key = state.key_in(request.coll, &request.oid)?;
-        let plan = self.shared.plan(&state, &key, request.off, request.len).ok()??;
+        let plan = self.shared.plan(&state, &key, request.off, request.len, Wait::No).ok()??;
         let [Block::Plain { phys: first, .. }, ..] = plan.blocks[..] else { return None };
         let mut places = plan.blocks.iter().zip(first..);
         let contiguous = places.all(|(block, at)| matches!(block, Block::Plain { phys, .. } if *phys == at));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use types::IntervalSet;
 
 use crate::chunk_map::{PerChunk, owners_key};
-use crate::kv::{KvError, Table};
+use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
 use crate::owners::{Owners, group_key, place};
 use crate::read::decode_row;
@@ -32,7 +32,7 @@ impl Shared {
         while let Some(chunk) = numbers.peek().map(|i| i / CHUNK_BLOCKS).filter(|_| lookups < LOOKUPS_MAX) {
             let (mut blocks, mut row) = (Vec::new(), None);
             while let Some(i) = numbers.next_if(|i| i / CHUNK_BLOCKS == chunk) {
-                blocks.push((i, self.block_of(state, onode, &mut row, i)?));
+                blocks.push((i, self.block_of(state, onode, &mut row, i, Wait::Yes)?));
             }
             blocks.retain(|(_, block)| !block.is_hole());
             lookups += 1;
@@ -47,7 +47,7 @@ impl Shared {
                 let mut row = None;
                 lookups += 1;
                 for (i, block) in std::mem::take(&mut blocks) {
-                    match i < other.size / BLOCK && self.block_of(state, other, &mut row, i)? == block {
+                    match i < other.size / BLOCK && self.block_of(state, other, &mut row, i, Wait::Yes)? == block {
                         true => ranges.insert(i * BLOCK, BLOCK),
                         false => blocks.push((i, block)),
                     }

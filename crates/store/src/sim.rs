@@ -443,6 +443,10 @@ impl BlockDevice for SimDevice {
         Some(pages.chunk_by(|a, b| a + 1 == *b).map(bytes).collect())
     }
 
+    fn start_reading(&self, off: u64, n: usize) {
+        locked(&self.inner).cache(off, n);
+    }
+
     fn try_read_onto(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<bool> {
         if !locked(&self.inner).is_cached(off, n) {
             return Ok(false);

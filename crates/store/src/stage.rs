@@ -27,7 +27,7 @@ use self::slots::SlotId;
 use crate::chunk_map::{PerChunk, owners_key};
 use crate::extent::Extent;
 use crate::key;
-use crate::kv::{KvError, Table};
+use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
 use crate::owners::{Owners, group_key};
 use crate::pack::{Packed, PackedWrites};
@@ -381,7 +381,7 @@ impl<'a> Stage<'a> {
             return Ok(slot);
         }
         let cached = self.shared.lock_onodes().take(key.as_slice());
-        let onode = cached.map_or_else(|| read_onode(self.state, &key), Ok)?;
+        let onode = cached.map_or_else(|| read_onode(self.state, &key, Wait::Yes), Ok)?;
         Ok(self.changes.slots.add(key, onode))
     }
 

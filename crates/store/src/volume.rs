@@ -335,6 +335,10 @@ impl BlockDevice for WaitForSpace {
     fn try_read_onto(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<bool> {
         self.below.try_read_onto(off, n, out)
     }
+
+    fn start_reading(&self, off: u64, n: usize) {
+        self.below.start_reading(off, n);
+    }
 }
 
 /// The file system of a folder.

@@ -50,7 +50,7 @@ pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub use precheck::execute;
 pub use scrub_writes::{clear_overlaps, record_chosen, record_digests, record_replaced, record_snapset, unshare_head};
 pub(crate) use snapset_splices::SPLICES_ATTRS;
-pub use trim::{TrimError, trim_clone};
+pub use trim::{TrimError, clones_to_remove, trim_clone};
 pub use watch::{record_silence, remove_watches};
 
 /// The state of the PG and the request that ops depend on.
@@ -90,7 +90,7 @@ pub struct OpEnv<'a> {
     /// The findings of the last scrub in this interval.
     pub scrub_results: Option<&'a crate::scrub::Results>,
     pub same_interval_since: Epoch,
-    /// Of objects with a later version, only the changes of the snapset need be written; `None` if of none.
+    /// Writes to objects newer than this send only the changes of their snapset. With `None`, all send the whole of it.
     pub splice_snapsets_after: Option<EVersion>,
 }
 

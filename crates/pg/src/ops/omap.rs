@@ -19,15 +19,17 @@ const LAST_BATCH: usize = 1024;
 type Page = (Vec<(ByteStr, Bytes)>, bool);
 
 /// Calls `take` for the pairs after `from` until it returns false. Returns whether it did. `read` reads at most so many pairs
-/// after a key.
+/// after a key. `take` wants no more than `wanted`.
 fn scan_after(
     mut from: ByteStr,
+    mut wanted: u64,
     mut read: impl FnMut(&[u8], usize) -> Step<Page>,
     mut take: impl FnMut(&ByteStr, &Bytes) -> bool,
 ) -> Step<bool> {
     let mut max = FIRST_BATCH;
     loop {
-        let (pairs, more) = read(from.as_bytes(), max)?;
+        let (pairs, more) = read(from.as_bytes(), wanted.saturating_add(1).min(max as u64) as usize)?;
+        wanted = wanted.saturating_sub(pairs.len() as u64);
         for (key, value) in &pairs {
             if !take(key, value) {
                 return Ok(true);
@@ -48,8 +50,14 @@ impl Exec<'_, '_> {
     }
 
     /// Calls `take` for each pair whose key is greater than `after` and starts with `prefix`, in order, until it returns
-    /// false. Returns whether it did, that is, whether there are more pairs.
-    pub fn scan(&mut self, after: &[u8], prefix: &[u8], mut take: impl FnMut(&ByteStr, &Bytes) -> bool) -> Step<bool> {
+    /// false. Returns whether it did, that is, whether there are more pairs. It wants no more than `wanted`.
+    pub fn scan(
+        &mut self,
+        after: &[u8],
+        prefix: &[u8],
+        wanted: u64,
+        mut take: impl FnMut(&ByteStr, &Bytes) -> bool,
+    ) -> Step<bool> {
         if !self.has_omap() {
             return Ok(false);
         }
@@ -70,7 +78,7 @@ impl Exec<'_, '_> {
         let read = |after: &[u8], max| {
             store.omap_between(coll, &self.goid, Some(after), end.as_deref(), max).map_err(|e| self.damaged(e))
         };
-        scan_after(from, read, take)
+        scan_after(from, wanted, read, take)
     }
 
     /// Scans within the limits of one request. The reply has a count, what `put` encodes of each pair, and whether there
@@ -87,7 +95,7 @@ impl Exec<'_, '_> {
         let mut e = Encoder::new(0);
         let count_at = e.reserve_u32();
         let mut count = 0_u32;
-        let truncated = self.scan(after, prefix, |key, value| {
+        let truncated = self.scan(after, prefix, max, |key, value| {
             let fits = u64::from(count) < max && (e.len() - 4) < max_bytes as usize;
             if fits {
                 count += 1;
@@ -128,7 +136,7 @@ impl Exec<'_, '_> {
     pub fn omap_pairs(&mut self, after: &[u8], prefix: &[u8], max: u64) -> Step<(Vec<(ByteStr, Bytes)>, bool)> {
         let (mut pairs, mut bytes) = (Vec::new(), 0);
         let left = self.env.cfg.request_bytes_max.saturating_sub(self.data_bytes);
-        let more = self.scan(after, prefix, |key, value| {
+        let more = self.scan(after, prefix, max, |key, value| {
             let fits = (pairs.len() as u64) < max && bytes <= left;
             if fits {
                 bytes += pairs_bytes([(key, value)]);
@@ -296,13 +304,14 @@ mod tests {
                 read += page.len();
                 Ok((page.iter().map(|key| (key.clone(), Bytes::new())).collect(), page.len() < rest.len()))
             };
-            let more = scan_after(after.into(), page, |_, _| {
+            let more = scan_after(after.into(), wanted as u64, page, |_, _| {
                 taken += 1;
                 taken <= wanted
             });
             (more, taken.min(wanted), read)
         };
-        assert_eq!(scan("12", 1), (Ok(true), 1, 16));
+        assert_eq!(scan("12", 1), (Ok(true), 1, 2));
+        assert_eq!(scan("12", 1000), (Ok(true), 1000, 1001));
         assert_eq!(scan("499", 1000), (Ok(false), 10, 10));
         assert_eq!(scan("", 5000), (Ok(false), 5000, 5000));
     }

@@ -80,6 +80,26 @@ pub fn trim_clone(env: &mut OpEnv, clone: &HObject, snap: SnapId) -> Result<Box<
     Ok(trim.write)
 }
 
+/// The clones that [`trim_clone`] will probably remove. `is_removed` includes the snapshot that is trimmed.
+pub fn clones_to_remove(set: &SnapSet, clone: SnapId, is_removed: impl Fn(&SnapId) -> bool) -> Vec<SnapId> {
+    if !set.clone_snaps.get(&clone).is_some_and(|snaps| snaps.iter().all(&is_removed)) {
+        return Vec::new();
+    }
+    let size = |clone: &SnapId| set.clone_size.get(clone).copied().unwrap_or(0);
+    let mut bytes = size(&clone);
+    let further = unused_clones(set, is_removed).filter(|other| *other != clone).take_while(|other| {
+        bytes = bytes.saturating_add(size(other));
+        bytes <= BYTES_MAX
+    });
+    [clone].into_iter().chain(further).take(CLONES_MAX).collect()
+}
+
+/// The clones whose snapshots are all removed.
+fn unused_clones(set: &SnapSet, is_removed: impl Fn(&SnapId) -> bool) -> impl Iterator<Item = SnapId> {
+    let unused = set.clone_snaps.iter().filter(move |(_, snaps)| !snaps.is_empty() && snaps.iter().all(&is_removed));
+    unused.map(|(clone, _)| *clone)
+}
+
 /// The write that is being put together.
 struct Trim {
     write: Box<WriteSet>,
@@ -145,8 +165,7 @@ impl Trim {
         first: &ObjectInfo,
         is_removed: impl Fn(&SnapId) -> bool,
     ) {
-        let unused = set.clone_snaps.iter().filter(|(_, snaps)| !snaps.is_empty() && snaps.iter().all(&is_removed));
-        let unused: Vec<SnapId> = unused.map(|(clone, _)| *clone).take(CLONES_MAX - 1).collect();
+        let unused: Vec<SnapId> = unused_clones(set, is_removed).take(CLONES_MAX - 1).collect();
         let mut bytes = first.size;
         for clone in unused {
             let found = env.contexts.load(env.store, self.coll, &first.soid.with_snap(clone));

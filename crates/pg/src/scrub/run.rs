@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use messages::{MOSDRepScrub, MOSDRepScrubMap, MOSDScrubReserve, Message};
 use node::{Level, Now, Token};
-use os::ReadError;
+use os::{Access, AccessKind, ReadError};
 use sorted::{SortedMap, SortedSet};
 use types::dump::Dump;
 use types::pool::flag;
@@ -22,6 +22,7 @@ use super::snapsets::CorrectedSnapset;
 use super::writes::DigestUpdate;
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::prefetch::Prefetch;
 
 /// The smallest chunk after repeated preemptions.
 const CHUNK_MIN: usize = 3;
@@ -76,6 +77,8 @@ pub(super) struct Run {
     pub found: Findings,
     /// Writes that record results and are not committed yet. The next chunk waits for them.
     writes: SortedSet<u64>,
+    /// For the objects of the next chunk.
+    prefetch: Prefetch,
 }
 
 #[derive(Debug)]
@@ -127,6 +130,7 @@ impl Run {
             divisor: 1,
             found: Findings::default(),
             writes: SortedSet::new(),
+            prefetch: Prefetch::default(),
         }
     }
 
@@ -198,13 +202,13 @@ impl Run {
     pub fn is_runnable(&self, now: Now) -> bool {
         match &self.stage {
             Stage::Reserving(_) => false,
-            Stage::Paused(until) => *until <= now.mono,
+            Stage::Paused(_) => self.next_wakeup().is_some_and(|at| at <= now.mono),
             Stage::Chunk(c) => c.scan.as_ref().is_some_and(|s| s.is_runnable() || s.is_done()),
         }
     }
 
     pub fn next_wakeup(&self) -> Option<Duration> {
-        if let Stage::Paused(until) = self.stage { Some(until) } else { None }
+        if let Stage::Paused(until) = self.stage { self.prefetch.running().is_none().then_some(until) } else { None }
     }
 
     pub fn step(&mut self, view: View, env: &mut Env, last_tid: &mut u64, results: &mut Results) -> Progress {
@@ -226,7 +230,7 @@ impl Run {
 
     /// Handles a completed read. False if it was not one of the scan.
     pub fn read_done(&mut self, env: &mut Env, token: Token, result: &ReadResult) -> bool {
-        let Stage::Chunk(c) = &mut self.stage else { return false };
+        let Stage::Chunk(c) = &mut self.stage else { return self.prefetch.read_done(token) };
         c.scan.as_mut().is_some_and(|scan| scan.read_done(env, token, result))
     }
 
@@ -246,10 +250,15 @@ impl Run {
         if view.is_recovering {
             return self.pause(env, RECOVERY_PAUSE);
         }
+        let max = self.chunk_objects(pg, env);
+        let listing = Access::new(pg.coll(), self.start.clone(), AccessKind::List { max: max + 1 });
+        if self.prefetch.postpones_last(env, [listing]) {
+            return Progress::Nothing;
+        }
         if let Err(at) = env.scrubs.pace.begin_chunk(env.now.mono, self.kind.urgency) {
             return self.pause(env, at.saturating_sub(env.now.mono));
         }
-        let end = match chunk_end(pg, env, &self.start, self.chunk_objects(pg, env)) {
+        let end = match chunk_end(pg, env, &self.start, max) {
             Ok(end) => end,
             Err(e) => {
                 env.cluster_log(Level::Error, format!("{} scrub cannot list objects: {e}", pg.id.pgid));

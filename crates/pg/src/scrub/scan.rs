@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use denc::{ByteStr, Encoder};
 use node::{Level, Token};
-use os::{Coll, ReadError};
+use os::{Access, AccessKind, Coll, ReadError};
 use types::{EVersion, GHObject, HObject, ScrubMap, ScrubObject, crc32c};
 
 use super::member_read::MemberRead;
 use crate::env::{Env, PgOutput};
+use crate::prefetch::Prefetch;
 
 /// The result of a read that the PG requested.
 pub(crate) type ReadResult = Result<Option<Bytes>, ReadError>;
@@ -63,6 +64,7 @@ pub(crate) struct Scan {
     map: ScrubMap,
     /// The objects could not be listed completely, so the map cannot show which are missing.
     failed: bool,
+    prefetch: Prefetch,
 }
 
 impl Scan {
@@ -79,6 +81,7 @@ impl Scan {
             omap: VecDeque::new(),
             map: ScrubMap { valid_through: at, ..ScrubMap::default() },
             failed: false,
+            prefetch: Prefetch::default(),
         }
     }
 
@@ -94,7 +97,8 @@ impl Scan {
 
     /// Whether [`Self::step`] has anything to do now.
     pub fn is_runnable(&self) -> bool {
-        !self.omap.is_empty() || self.may_read() && (!self.listed.is_empty() || self.cursor.is_some())
+        let has_work = !self.omap.is_empty() || self.may_read() && (!self.listed.is_empty() || self.cursor.is_some());
+        has_work && self.prefetch.running().is_none()
     }
 
     fn may_read(&self) -> bool {
@@ -102,11 +106,18 @@ impl Scan {
     }
 
     pub fn step(&mut self, env: &mut Env) {
+        let next_keys = self.omap.front().map(|walk| {
+            let (from, max) = (walk.after.clone().unwrap_or_default(), env.cfg.scrub.deep_keys.saturating_add(1));
+            Access::new(self.coll, walk.soid.clone(), AccessKind::OmapRange { from, before: None, max })
+        });
+        if next_keys.is_some() && self.prefetch.postpones_last(env, next_keys) {
+            return;
+        }
         if let Some(walk) = self.omap.pop_front() {
             self.walk_omap(env, walk);
         }
         for _ in 0..STEP_MAX {
-            if !self.may_read() {
+            if !self.may_read() || self.prefetch.postpones_last(env, self.next_access()) {
                 return;
             }
             let Some(soid) = self.listed.pop_front() else {
@@ -119,6 +130,14 @@ impl Scan {
                 None => self.read_next(env, Reading { soid, off: 0, crc: u32::MAX }),
             }
         }
+    }
+
+    /// What the next object needs, or the listing of further ones.
+    fn next_access(&self) -> Option<Access> {
+        let Some(soid) = self.listed.front() else {
+            return Some(Access::new(self.coll, self.cursor.clone()?, AccessKind::List { max: LIST_MAX }));
+        };
+        Some(Access::new(self.coll, soid.clone(), if self.deep { AccessKind::READ_ALL } else { AccessKind::Attrs }))
     }
 
     fn list(&mut self, env: &mut Env) {
@@ -198,7 +217,9 @@ impl Scan {
 
     /// Handles a completed read. False if it was not one of this scan.
     pub fn read_done(&mut self, env: &mut Env, token: Token, result: &ReadResult) -> bool {
-        let Some(mut r) = self.reading.remove(&token) else { return self.member_read_done(env, token, result) };
+        let Some(mut r) = self.reading.remove(&token) else {
+            return self.prefetch.read_done(token) || self.member_read_done(env, token, result);
+        };
         match result {
             Ok(Some(data)) if !data.is_empty() => {
                 r.crc = crc32c(r.crc, data);

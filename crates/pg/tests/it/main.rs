@@ -30,6 +30,13 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             *c = Cluster::new(num(osds), num(size) as u8, num(min) as u8);
         }
         ["settle"] => c.settle(),
+        ["cold", osd] => c.hosts.get_mut(&num(osd)).unwrap().is_cold = true,
+        // Ends the next prefetch, and says what it was for.
+        ["prefetch", osd] => return Some(c.end_prefetch(num(osd), true).map_or("none".into(), |a| show::accesses(&a))),
+        // Ends prefetches until there are no more, and counts them. With `in_vain`, nothing stays in memory.
+        ["prefetch", osd, how @ ("all" | "in_vain")] => {
+            return Some(std::iter::from_fn(|| c.end_prefetch(num(osd), *how == "all")).take(1000).count().to_string());
+        }
         ["state"] => return Some(c.state()),
         ["compare"] => return Some(c.compare()),
         ["extents", osd, name] => return Some(c.extents(num(osd), name)),
@@ -631,6 +638,7 @@ cases!(
     snapset_splices,
     shared_blocks,
     pipelining,
+    prefetch,
     space,
     splitting,
     lease,

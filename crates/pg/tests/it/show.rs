@@ -93,3 +93,21 @@ pub fn info(i: &PgInfo) -> String {
     let h = &i.history;
     out + &format!(" started {}/{} clean {}", i.last_epoch_started, h.last_epoch_started, h.last_epoch_clean)
 }
+
+/// Like `remove a@1, list`.
+pub fn accesses(accesses: &[os::Access]) -> String {
+    let show = |os::Access { oid, kind, .. }: &os::Access| {
+        let verb = match kind {
+            os::AccessKind::List { .. } => return "list".to_owned(),
+            os::AccessKind::Attrs => "attrs",
+            os::AccessKind::Read { .. } => "read",
+            os::AccessKind::Write { len: u64::MAX, .. } => "remove",
+            os::AccessKind::Write { .. } => "write",
+            os::AccessKind::OmapKeys(_) => "keys",
+            os::AccessKind::OmapRange { .. } => "scan",
+        };
+        let snap = if oid.hobj.is_snap() && oid.hobj.pool >= 0 { format!("@{}", oid.hobj.snap) } else { String::new() };
+        format!("{verb} {}{snap}", oid.hobj.oid)
+    };
+    accesses.iter().map(show).collect::<Vec<_>>().join(", ")
+}

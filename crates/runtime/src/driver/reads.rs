@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::task::{Context, Poll};
 
 use node::{Input, Node, Token};
-use os::ObjectRange;
+use os::Access;
 use shell::PrefetchId;
 use store::ReadRequest;
 use tokio::io::unix::AsyncFd;
@@ -61,10 +61,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
         });
     }
 
-    pub(super) fn prefetch(&self, id: PrefetchId, ranges: Vec<ObjectRange>) {
+    pub(super) fn prefetch(&self, id: PrefetchId, accesses: Vec<Access>) {
         let (bulk, events) = (self.bulk.clone(), self.internal_tx.clone());
         self.prefetch_threads.spawn_blocking(move || {
-            ranges.iter().for_each(|range| bulk.prefetch(range));
+            bulk.prefetch(&accesses);
             let _ = events.send(Internal::Prefetched(id));
         });
     }

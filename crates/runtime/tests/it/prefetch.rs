@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use messages::{MOSDOp, Message};
 use node::{Dest, Endpoint, Input, Output, Token};
-use os::{Coll, MemStore, ObjectRange, ObjectRead, ReadError, Residency, Transaction};
+use os::{Access, Coll, MemStore, ObjectRead, ReadError, ReadThrough, Residency, Transaction};
 use runtime::{BulkRead, Disk, completions};
 use types::{EntityName, GHObject, HObject};
 
@@ -21,8 +21,18 @@ impl Residency for ColdDisk {
         true
     }
 
-    fn would_wait(&self, range: &ObjectRange) -> bool {
-        range.oid.hobj.oid.as_bytes() == b"cold"
+    fn would_wait(&self, access: &Access) -> bool {
+        access.oid.hobj.oid.as_bytes() == b"cold"
+    }
+}
+
+impl ReadThrough for ColdDisk {
+    fn below(&self) -> &dyn ObjectRead {
+        &self.0
+    }
+
+    fn in_memory(&self) -> &dyn Residency {
+        self
     }
 }
 
@@ -32,7 +42,7 @@ impl BulkRead for ColdDisk {
         Ok(None)
     }
 
-    fn prefetch(&self, _: &ObjectRange) {
+    fn prefetch(&self, _: &[Access]) {
         self.1.wait();
         self.1.wait();
     }
@@ -44,10 +54,6 @@ impl Disk for ColdDisk {
     }
 
     fn reader(&self) -> &dyn ObjectRead {
-        &self.0
-    }
-
-    fn residency(&self) -> &dyn Residency {
         self
     }
 
@@ -125,5 +131,28 @@ fn a_prefetch_does_not_wait_for_reads_of_data() {
     // After that long, they would be passed on without their prefetch.
     assert!(start.elapsed() < Duration::from_secs(3));
     drop(slow_reads);
+    assert_eq!([client, server].map(Running::stop), [7; 2]);
+}
+
+#[test]
+fn a_node_goes_on_during_its_own_prefetch_and_learns_of_the_end() {
+    let (barrier, (_completions, queue)) = (Arc::new(Barrier::new(2)), completions());
+    let disk = ColdDisk(MemStore::new(), barrier.clone(), Arc::default());
+    let server = Start::new(EntityName::osd(0), Endpoint::Public).run_on(
+        move || (disk, queue),
+        |report| {
+            move |input, out| match input {
+                Input::Start => out.push(Output::Prefetch { token: Token(9), accesses: Vec::new() }),
+                Input::Message { msg, .. } => report.send(msg.tid.to_string()).unwrap(),
+                Input::ReadDone { token, result } => report.send(format!("{token:?} {result:?}")).unwrap(),
+                _ => {}
+            }
+        },
+    );
+    barrier.wait();
+    let client = client(&server, 10, &[(1, "warm")]);
+    assert_eq!(server.next(), "1");
+    barrier.wait();
+    assert_eq!(server.next(), "Token(9) Ok(None)");
     assert_eq!([client, server].map(Running::stop), [7; 2]);
 }

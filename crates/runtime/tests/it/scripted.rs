@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use messages::{Body, Message, MessageFrame};
 use node::{AuthReply, ConnId, Endpoint, Input, Node, Now, Output};
-use os::ObjectRead;
+use os::{Access, AccessKind, Coll, ObjectRead};
 use runtime::{
     AdminHandle, CompletionQueue, Disk, Endpoints, Identity, Listen, MemDisk, RuntimeConfig, completions, run_node,
 };
@@ -28,6 +28,11 @@ impl Node for Scripted {
 
     fn next_wakeup(&self) -> Option<Duration> {
         None
+    }
+
+    fn accesses(&self, _: &dyn ObjectRead, msg: &Message) -> Vec<Access> {
+        let Body::MOSDOp(m) = &msg.body else { return Vec::new() };
+        vec![Access::new(Coll::Pg(m.pgid), m.hobj.clone(), AccessKind::Attrs)]
     }
 
     fn client_room(&self) -> u64 {

@@ -1,10 +1,11 @@
 //! Drives the shells: inputs, effects, timers, disks. Sockets are in [`crate::sockets`].
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use msgr::{LinkError, ProtocolError, TxQueue};
 use node::{Input, Level, Token};
-use os::{Coll, ObjectRange, Residency, Transaction};
+use os::{ColdStore, Coll, ObjectRead, Transaction};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Step};
 use types::GHObject;
 
@@ -12,6 +13,7 @@ use super::faults::Loss;
 use super::{Event, HostId, World};
 use crate::host::{Helper, Host};
 use crate::invariants::Sent;
+use crate::rng::Rng;
 
 /// A node that continues this often without other input is in an endless loop.
 const CONTINUE_MAX: usize = 100_000;
@@ -27,20 +29,27 @@ pub(crate) struct DiskRead {
     early: Option<Input>,
 }
 
-/// Whether the next request finds its metadata on the disk only. That is chance, whatever the store has in memory.
-struct Cold(bool);
+/// Decides by chance which accesses a store would wait for, whatever it has in memory.
+struct Misses {
+    rng: RefCell<Rng>,
+    percent: u64,
+}
 
-impl Residency for Cold {
-    fn is_cold(&self) -> bool {
-        self.0
-    }
-
-    fn would_wait(&self, _: &ObjectRange) -> bool {
-        true
+impl Misses {
+    fn with_store<R>(&self, store: &dyn ObjectRead, f: impl FnOnce(&dyn ObjectRead) -> R) -> R {
+        match self.percent {
+            0 => f(store),
+            _ => f(&ColdStore { store, would_wait: &|_| self.rng.borrow_mut().percent(self.percent) }),
+        }
     }
 }
 
 impl World {
+    fn misses(&mut self) -> Misses {
+        let rng = if self.cold_percent > 0 { self.rng.fork() } else { Rng::new(0) };
+        Misses { rng: rng.into(), percent: self.cold_percent }
+    }
+
     pub(crate) fn is_running(&self, host: HostId, incarnation: u32) -> bool {
         self.hosts[host].incarnation == incarnation && self.hosts[host].shell.is_some()
     }
@@ -74,9 +83,9 @@ impl World {
         loop {
             self.perform_all(host);
             let now = self.hosts[host].now(self.now).mono;
-            let cold = Cold(self.cold_percent > 0 && self.rng.percent(self.cold_percent));
-            let Host { shell: Some(shell), workers, to_read, label, .. } = &mut self.hosts[host] else { return };
-            if let Some(input) = shell.next_input(now, &cold) {
+            let misses = self.misses();
+            let Host { shell: Some(shell), disk, workers, to_read, label, .. } = &mut self.hosts[host] else { return };
+            if let Some(input) = misses.with_store(disk.reader(), |store| shell.next_input(now, store)) {
                 self.handle(host, input);
             } else if let Some(effect) = shell.poll_effect() {
                 self.perform(host, effect);
@@ -153,11 +162,11 @@ impl World {
     fn handle(&mut self, host: HostId, input: Input) {
         self.trace.input(self.now, &self.hosts[host].label, &input);
         let begun = self.meter.as_ref().map(|meter| meter.begin(&input));
-        let lost = self.session_to_lose(&input);
+        let (lost, misses) = (self.session_to_lose(&input), self.misses());
         let h = &mut self.hosts[host];
         let now = h.now(self.now);
         if let Some(shell) = &mut h.shell {
-            shell.handle(now, h.disk.reader(), input, |_| {});
+            misses.with_store(h.disk.reader(), |store| shell.handle(now, store, input, |_| {}));
             match lost {
                 Some((conn, Loss::Messages)) => shell.lose_session(conn),
                 Some((conn, Loss::Nothing)) => shell.push(Input::RemoteReset { conn }),
@@ -196,7 +205,8 @@ impl World {
             // Simulated stores keep their tiny caches, so that rows are read again.
             Effect::CacheBytes(_) => {}
             Effect::Read { token, coll, oid, off, len, .. } => self.read(host, token, coll, oid, off, len),
-            Effect::Prefetch { id, .. } => {
+            Effect::Prefetch { id, accesses } => {
+                self.hosts[host].disk.prefetch(&accesses);
                 let (delay, incarnation) = (self.between_us(self.fault_rates.disk_us), self.hosts[host].incarnation);
                 self.schedule(delay, Event::Prefetched { host, incarnation, id });
             }

@@ -416,6 +416,13 @@ impl BlockDevice for Segments {
         read.map(|()| is_read)
     }
 
+    fn start_reading(&self, off: u64, n: usize) {
+        let _ = self.parts(off, n, |place, part| {
+            place.into_iter().for_each(|(device, at)| device.start_reading(at, part.len()));
+            Ok(())
+        });
+    }
+
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         let end = off + data.len() as u64;
         self.provide(off / BLOCK..end.div_ceil(BLOCK))?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Result, SlotId, Stage};
 use crate::chunk_map::{PerChunk, owners_key};
-use crate::kv::Table;
+use crate::kv::{Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, INLINE_SIZE, Onode, chunk_key};
 use crate::read::{decode_row, read_chunk};
 use crate::space::Counts;
@@ -17,7 +17,7 @@ impl Stage<'_> {
                 Some(Some(row)) => decode_row(Table::Chunk, row)?,
                 None => {
                     let cached = self.shared.lock_chunks().take(&(id, number));
-                    Arc::unwrap_or_clone(cached.map_or_else(|| read_chunk(self.state, id, number), Ok)?)
+                    Arc::unwrap_or_clone(cached.map_or_else(|| read_chunk(self.state, id, number, Wait::Yes), Ok)?)
                 }
             };
             self.chunks.insert((id, number), (chunk, false));

@@ -217,7 +217,7 @@ impl Stage<'_> {
         if self.shared.try_read_run(phys, 1, &mut data).is_some() && crc32c(&data) == crc {
             return OldBlock { data, unreadable: false };
         }
-        self.shared.coldness.note_wait();
+        self.shared.coldness.note_waits(1);
         // An unreadable block stays so for good, so transient errors get another chance.
         let unreadable = (0..READ_TRIES).all(|_| {
             data.clear();

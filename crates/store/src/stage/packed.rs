@@ -105,7 +105,7 @@ impl Stage<'_> {
             if let Some(stored) = self.shared.try_read_extent(extent) {
                 return Ok(stored);
             }
-            self.shared.coldness.note_wait();
+            self.shared.coldness.note_waits(1);
             return self.shared.read_extent(extent, Source::Anywhere);
         }
         let mut stored = vec![0; (extent.stored_blocks() * BLOCK) as usize];

@@ -43,6 +43,11 @@ impl Blob {
         (is_read && crc32c(&out) == crc).then_some(out)
     }
 
+    /// See [`BlockDevice::start_reading`].
+    pub fn start_reading(self, device: &dyn BlockDevice, part: Range<u64>) {
+        device.start_reading(u64::from(self.cell) * CELL + part.start, (part.end - part.start) as usize);
+    }
+
     /// Reads a part that has this checksum, or says why that is impossible.
     pub fn read_verified(self, device: &dyn BlockDevice, part: Range<u64>, crc: u32) -> Result<Vec<u8>, String> {
         let mut why = String::new();

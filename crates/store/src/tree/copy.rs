@@ -12,7 +12,7 @@ use super::version::{Run, Version};
 use super::{RunBuilder, TreeBase, unwritable};
 use crate::bitmap::Bitmap;
 use crate::device::BlockDevice;
-use crate::kv::{KvBase, KvError, Mark, Rows, Table};
+use crate::kv::{KvBase, KvError, Mark, Rows, Table, Wait};
 use crate::space::Space;
 
 /// A crash loses no more rows than these.
@@ -99,7 +99,7 @@ fn all_rows(from: &dyn KvBase) -> Result<Rows<'_>, KvError> {
     let mut all: Rows<'_> = Box::new(std::iter::empty());
     for table in Table::ALL {
         // No key begins with 16 bytes of 0xff: the first ones hold a small number.
-        let rows = from.range(table, &[], &[0xff; 16])?;
+        let rows = from.range(table, &[], &[0xff; 16], Wait::Yes)?;
         all = Box::new(all.chain(rows.map(move |row| row.map(|(key, value)| (tree_key(table, &key), value)))));
     }
     Ok(all)

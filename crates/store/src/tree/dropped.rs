@@ -9,7 +9,7 @@ use super::merge::Merge;
 use super::segment::{Reading, tree_key};
 use super::storage::Storage;
 use super::version::Version;
-use crate::kv::{KvError, Table};
+use crate::kv::{KvError, Table, Wait};
 
 /// What a row that marks a key as removed takes besides the key, at most.
 const ROW_OVERHEAD: usize = 8;
@@ -52,7 +52,7 @@ impl<'a> Dropped<'a> {
                 Some(present) => present,
                 none => {
                     let [from, end] = [id, id + 1].map(|id| tree_key(self.table, &id.to_be_bytes()));
-                    let reading = Reading::Blocks(self.cache);
+                    let reading = Reading::Blocks(self.cache, Wait::Yes);
                     none.insert((Merge::range(self.storage, reading, self.before.clone(), &from, &end)?, end))
                 }
             };

@@ -47,7 +47,7 @@ impl Source<'_> {
         let Some(slice) = self.version.runs[cursor.run].slices.get(cursor.slice) else { return Ok(false) };
         match numbered_part(from) {
             Some(part) if is_within(part, to) && *slice.segment.described.last >= *to => {
-                slice.segment.may_contain(self.storage, &Probe::of(part))
+                slice.segment.may_contain(self.storage, &Probe::of(part), self.reading.wait())
             }
             _ => Ok(true),
         }
@@ -58,7 +58,7 @@ impl Source<'_> {
         while let Some(slice) = self.version.runs[at.run].slices.get(at.slice) {
             if at.cursor.is_none() {
                 let first = slice.after.as_deref().map_or(from, |after| from.max(after));
-                at.cursor = Some(Cursor::new(slice.segment.clone(), self.storage, first)?);
+                at.cursor = Some(Cursor::new(slice.segment.clone(), self.storage, first, self.reading.wait())?);
                 at.started = false;
             }
             let Some(cursor) = &mut at.cursor else { break };

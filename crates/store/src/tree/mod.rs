@@ -276,17 +276,17 @@ impl KvBase for TreeBase {
         found.inspect_err(|e| self.note_damage(e))
     }
 
-    fn take_waited(&self) -> bool {
-        self.storage.take_waited()
+    fn take_waits(&self) -> u32 {
+        self.storage.take_waits()
     }
 
-    fn range(&self, table: Table, from: &[u8], to: &[u8]) -> Result<Rows<'_>, KvError> {
+    fn range(&self, table: Table, from: &[u8], to: &[u8], wait: Wait) -> Result<Rows<'_>, KvError> {
         if from >= to {
             return Ok(Box::new(std::iter::empty()));
         }
         let (from, to) = (tree_key(table, from), tree_key(table, to));
         let version = self.visible().version.clone();
-        let merge = Merge::range(&self.storage, Reading::Blocks(&self.cache), version.clone(), &from, &to);
+        let merge = Merge::range(&self.storage, Reading::Blocks(&self.cache, wait), version.clone(), &from, &to);
         let merge = merge.inspect_err(|e| self.note_damage(e))?;
         Ok(Box::new(Range { merge, version, to }.inspect(|row| _ = row.as_ref().inspect_err(|e| self.note_damage(e)))))
     }

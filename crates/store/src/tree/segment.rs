@@ -221,8 +221,13 @@ impl Segment {
         let part = part.start.into()..part.end.into();
         match self.blob.read_from_memory(storage.device(), part.clone(), crc) {
             Some(found) => return Ok(found),
-            None if wait == Wait::No => return Err(KvError::NotInMemory),
-            None => storage.note_wait(),
+            None if wait == Wait::Yes => storage.note_wait(),
+            None => {
+                if wait == Wait::Later {
+                    self.blob.start_reading(storage.device(), part);
+                }
+                return Err(KvError::NotInMemory);
+            }
         }
         let found = self.blob.read_verified(storage.device(), part, crc);
         found.map_err(|why| KvError::Damaged(format!(" (a part of the segment at cell {} {why})", self.blob.cell)))
@@ -269,8 +274,8 @@ impl Segment {
     }
 
     /// Whether it may have the key, or rows of the object or omap number.
-    pub fn may_contain(self: &Arc<Self>, storage: &Storage, probe: &Probe) -> Result<bool, KvError> {
-        self.with_index(storage, Wait::Yes, |index| index.filter.may_contain(probe))
+    pub fn may_contain(self: &Arc<Self>, storage: &Storage, probe: &Probe, wait: Wait) -> Result<bool, KvError> {
+        self.with_index(storage, wait, |index| index.filter.may_contain(probe))
     }
 
     /// As [`Self::may_contain`] for several segments, so that their cache misses overlap. The answer is `true` where no
@@ -409,9 +414,15 @@ impl BlockRows {
 #[derive(Debug, Clone, Copy)]
 pub enum Reading<'a> {
     /// One at a time, through the cache: for short ranges.
-    Blocks(&'a BlockCache),
+    Blocks(&'a BlockCache, Wait),
     /// Many at a time, past the cache: for merges.
     Segments,
+}
+
+impl Reading<'_> {
+    pub fn wait(self) -> Wait {
+        if let Self::Blocks(_, wait) = self { wait } else { Wait::Yes }
+    }
 }
 
 /// Goes through the rows of a segment.
@@ -425,8 +436,8 @@ pub struct Cursor {
 
 impl Cursor {
     /// Starts before the first row with at least this key. [`Self::next`] goes to it.
-    pub fn new(segment: Arc<Segment>, storage: &Storage, from: &[u8]) -> Result<Self, KvError> {
-        let block = segment.with_index(storage, Wait::Yes, |index| index.block_with(from))?;
+    pub fn new(segment: Arc<Segment>, storage: &Storage, from: &[u8], wait: Wait) -> Result<Self, KvError> {
+        let block = segment.with_index(storage, wait, |index| index.block_with(from))?;
         Ok(Self { segment, ahead: Ahead::default(), block, rows: BlockRows::default() })
     }
 
@@ -441,11 +452,11 @@ impl Cursor {
     /// `false` at the end.
     pub fn next(&mut self, storage: &Storage, reading: Reading) -> Result<bool, KvError> {
         while !self.rows.next().ok_or_else(|| damaged("a row", self.segment.blob))? {
-            let Some(block) = self.segment.with_index(storage, Wait::Yes, |index| index.block(self.block))? else {
+            let Some(block) = self.segment.with_index(storage, reading.wait(), |index| index.block(self.block))? else {
                 return Ok(false);
             };
             self.rows.restart(match reading {
-                Reading::Blocks(cache) => self.segment.block(storage, cache, &block, Wait::Yes)?,
+                Reading::Blocks(cache, wait) => self.segment.block(storage, cache, &block, wait)?,
                 Reading::Segments => self.segment.next_block(storage, &mut self.ahead, &block)?,
             });
             self.block += 1;

@@ -4,7 +4,7 @@
 //! were looked at (the "clock" algorithm).
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use super::segment::Segment;
@@ -14,7 +14,7 @@ use crate::device::BlockDevice;
 pub struct Storage {
     device: Arc<dyn BlockDevice>,
     indexes: Mutex<Indexes>,
-    has_waited: AtomicBool,
+    waits: AtomicU32,
 }
 
 #[derive(Debug)]
@@ -28,17 +28,17 @@ struct Indexes {
 impl Storage {
     pub fn new(device: Arc<dyn BlockDevice>, index_bytes_max: usize) -> Self {
         let indexes = Mutex::new(Indexes { loaded: VecDeque::new(), bytes: 0, bytes_max: index_bytes_max });
-        Self { device, indexes, has_waited: false.into() }
+        Self { device, indexes, waits: 0.into() }
     }
 
     /// A reader has to wait for the disk.
     pub fn note_wait(&self) {
-        self.has_waited.store(true, Relaxed);
+        self.waits.fetch_add(1, Relaxed);
     }
 
-    /// Whether one has since the last call.
-    pub fn take_waited(&self) -> bool {
-        self.has_waited.load(Relaxed) && self.has_waited.swap(false, Relaxed)
+    /// How often that has happened since the last call.
+    pub fn take_waits(&self) -> u32 {
+        if self.waits.load(Relaxed) == 0 { 0 } else { self.waits.swap(0, Relaxed) }
     }
 
     pub fn device(&self) -> &dyn BlockDevice {

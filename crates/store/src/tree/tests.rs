@@ -65,7 +65,9 @@ fn changes(rng: &mut Rng, model: &mut Model, used: &mut Bitmap, number: u64) -> 
 }
 
 fn rows(base: &TreeBase) -> Model {
-    let all = |table| base.range(table, &[], &[0xff; 16]).unwrap().map(move |row| row.map(|(k, v)| ((table, k), v)));
+    let all = |table| {
+        base.range(table, &[], &[0xff; 16], Wait::Yes).unwrap().map(move |row| row.map(|(k, v)| ((table, k), v)))
+    };
     Table::ALL.into_iter().flat_map(all).collect::<Result<_, _>>().unwrap()
 }
 
@@ -79,7 +81,7 @@ fn agrees(base: &TreeBase, model: &Model, rng: &mut Rng) {
         assert_eq!(base.get(*table, key, Wait::Yes).unwrap().as_ref(), Some(value));
         assert_eq!(base.get(*table, &key[..key.len() - 1], Wait::Yes).unwrap(), None);
         let end = (u64::from_be_bytes(*key.first_chunk().unwrap()) + 1).to_be_bytes();
-        let found = base.range(*table, key, &end).unwrap().map(|row| row.unwrap().0);
+        let found = base.range(*table, key, &end, Wait::Yes).unwrap().map(|row| row.unwrap().0);
         let expected = model.range((*table, key.clone())..(*table, end.to_vec())).map(|((_, key), _)| key.clone());
         assert!(found.eq(expected));
     }

@@ -280,7 +280,7 @@ impl<'a> Older<'a> {
                 *at += run.slices[*at..].partition_point(is_before);
             }
             if let Some(slice) = run.slices.get(*at).filter(|slice| slice.has(key))
-                && slice.segment.may_contain(self.storage, &probe)?
+                && slice.segment.may_contain(self.storage, &probe, Wait::Yes)?
             {
                 return Ok(true);
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use os::{Coll, ObjectRange, ObjectRead, Residency, Splice, Transaction, TxOp};
+use os::{Access, AccessKind, Coll, ObjectRead, Residency, Splice, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{Options, Store};
 use types::{IntervalSet, SnapSet};
@@ -137,9 +137,9 @@ fn a_large_attribute_is_prefetched_with_its_object() {
     let store = open(&disk);
     store.omap_values(COLL, &object(1), &["5".into()]).unwrap();
     disk.kv.empty_page_cache();
-    let range = ObjectRange { coll: COLL, oid: object(0), off: 0, len: 0, is_written: false };
+    let range = Access::new(COLL, object(0), AccessKind::Attrs);
     assert!(store.reader().would_wait(&range));
-    store.reader().prefetch(&range);
+    store.reader().prefetch(std::slice::from_ref(&range));
     let before = disk.kv.waits();
     assert!(!store.reader().would_wait(&range));
     assert_eq!((get(&store, 0), disk.kv.waits()), (Some(value), before));

@@ -1,7 +1,9 @@
 //! After a prefetch, reads and transactions do not wait for metadata, nor for the data that a write keeps.
 
+use std::slice::from_ref;
+
 use bytes::Bytes;
-use os::{Algorithm, Coll, Compression, CompressionMode, ObjectRange, ObjectRead, Residency, Transaction, TxOp};
+use os::{Access, AccessKind, Algorithm, Coll, Compression, CompressionMode, ObjectRead, Residency, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{Options, Store};
 
@@ -61,17 +63,18 @@ fn a_transaction_waits_for_the_disk_only_if_that_was_foreseen_and_nothing_was_pr
             let (off, len) = (rng.below(SIZE / unit) * unit, (1 + rng.below(20)) * unit);
             let (coll, oid) = (pg(0), object(n));
             let (op, off, len) = match rng.below(12) {
+                2 if round > 100 => (TxOp::Remove { coll, oid: oid.clone() }, 0, u64::MAX),
                 0 => (TxOp::Truncate { coll, oid: oid.clone(), size: off }, off, u64::MAX),
                 1 => (TxOp::Zero { coll, oid: oid.clone(), off, len }, off, len),
                 _ => (write(n, off, vec![2; len as usize].into()), off, len),
             };
-            let range = ObjectRange { coll, oid, off, len, is_written: true };
+            let range = Access::new(coll, oid, AccessKind::Write { off, len, after_clone: false });
             if round % 4 == 1 {
                 // Only the data is missing then.
-                store.reader().prefetch(&range);
+                store.reader().prefetch(from_ref(&range));
                 disk.block.empty_page_cache();
             } else if round % 4 != 0 {
-                store.reader().prefetch(&range);
+                store.reader().prefetch(from_ref(&range));
                 assert!(!store.reader().would_wait(&range), "{place:?}: {range:?}");
             }
             let before = waits(&disk);
@@ -90,12 +93,13 @@ fn a_transaction_waits_for_the_disk_only_if_that_was_foreseen_and_nothing_was_pr
 fn a_read_needs_only_its_data_after_a_prefetch() {
     let disk = filled(Place::Files);
     let store = open_cold(&disk);
-    let range = ObjectRange { coll: pg(0), oid: object(3), off: 100_000, len: 400_000, is_written: false };
+    let range = Access::new(pg(0), object(3), AccessKind::Read { off: 100_000, len: 400_000 });
+    assert!(store.try_read(pg(0), &object(3), 100_000, 400_000).is_none() && waits(&disk) == 0);
     assert!(store.reader().would_wait(&range));
-    store.reader().prefetch(&range);
+    store.reader().prefetch(from_ref(&range));
     assert_eq!(disk.block.waits(), 0);
     let before = disk.kv.waits();
-    assert_eq!(store.read(range.coll, &range.oid, range.off, range.len).unwrap().unwrap().len(), 400_000);
+    assert_eq!(store.read(range.coll, &range.oid, 100_000, 400_000).unwrap().unwrap().len(), 400_000);
     assert_eq!(disk.kv.waits(), before);
 }
 
@@ -103,15 +107,101 @@ fn a_read_needs_only_its_data_after_a_prefetch() {
 fn a_store_is_cold_for_a_while_after_it_has_waited() {
     let disk = filled(Place::Files);
     let store = open_cold(&disk);
-    let requests_while_cold = || (0..1000).take_while(|_| store.reader().is_cold()).count();
+    let requests_while_cold = || (0..100_000).take_while(|_| store.reader().is_cold()).count();
     requests_while_cold();
     let partial_write = || store.submit(0, &Transaction { ops: vec![write(2, 512, vec![1; 512].into())] }).unwrap();
     store.stat(pg(0), &object(2)).unwrap();
-    assert!((1..1000).contains(&requests_while_cold()), "for metadata");
-    store.reader().prefetch(&ObjectRange { coll: pg(0), oid: object(2), off: 0, len: 4096, is_written: true });
+    assert!((1..2000).contains(&requests_while_cold()), "for metadata");
+    store.reader().prefetch(&[Access::new(
+        pg(0),
+        object(2),
+        AccessKind::Write { off: 0, len: 4096, after_clone: false },
+    )]);
     requests_while_cold();
     partial_write();
-    assert!((1..1000).contains(&requests_while_cold()), "for the rest of a block");
+    assert!((1..2000).contains(&requests_while_cold()), "for the rest of a block");
     partial_write();
     assert_eq!(requests_while_cold(), 0);
+}
+
+/// Has metadata in many blocks: an omap, small objects, and clones whose blocks and chunks have owners all over their tables.
+fn with_much_metadata(place: Place) -> SimDisk {
+    let (disk, mut rng) = (place.disk(), Rng(3));
+    let store = open(&disk).unwrap();
+    let submit = |ops| {
+        store.submit(0, &Transaction { ops }).unwrap();
+        store.commit_step().unwrap();
+    };
+    submit(first_txn().ops);
+    let mut noise = |n: usize| (0..n).map(|_| rng.next() as u8).collect::<Bytes>();
+    let keys = (0..2000).map(|k| (format!("{k:04}").into(), noise(100))).collect();
+    submit(vec![TxOp::OmapSet { coll: pg(0), oid: object(1), keys }]);
+    submit(vec![write(0, 0, noise(SIZE as usize))]);
+    for snap in 0..4 {
+        let clone = TxOp::Clone { coll: pg(0), oid: object(0), dest: object(10 + snap) };
+        submit(vec![clone, write(0, snap << 17, noise(4096))]);
+        for n in (1000 * (snap + 1)..).take(600) {
+            let grow = TxOp::Truncate { coll: pg(0), oid: object(n), size: SIZE };
+            submit(vec![grow, TxOp::Clone { coll: pg(0), oid: object(n), dest: object(100_000 + n) }]);
+        }
+    }
+    let keys = (0..9).map(|k| (k.to_string().into(), vec![k; 8000].into())).collect();
+    submit(vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(0), keys }]);
+    store.close().unwrap();
+    disk
+}
+
+#[test]
+fn omaps_listings_and_clones_do_not_wait_after_a_prefetch() {
+    let (coll, max) = (pg(0), 500);
+    let submit = |store: &Store, ops| store.submit(0, &Transaction { ops }).unwrap();
+    let keys = || ["0100", "1900"].map(Into::into).to_vec();
+    let range =
+        |from: &str, before: &str, max| AccessKind::OmapRange { from: from.into(), before: Some(before.into()), max };
+    type Work<'a> = &'a dyn Fn(&Store);
+    let cases: [(u64, AccessKind, Work); 6] = [
+        (1, AccessKind::OmapKeys(keys()), &|s| assert_eq!(s.omap_values(coll, &object(1), &keys()).unwrap().len(), 2)),
+        (1, range("0300", "9", max), &|s| assert!(s.omap_range(coll, &object(1), Some(b"0299"), max).unwrap().1)),
+        (1, range("0300", "0900", usize::MAX), &|s| {
+            submit(s, vec![TxOp::OmapRmRange { coll, oid: object(1), first: "0300".into(), last: "0900".into() }]);
+        }),
+        (0, AccessKind::List { max }, &|s| assert!(s.list(coll, &object(0), max).unwrap().1.is_some())),
+        (11, AccessKind::REMOVE, &|s| submit(s, vec![TxOp::Remove { coll, oid: object(11) }])),
+        (0, AccessKind::Write { off: 0, len: 4096, after_clone: true }, &|s| {
+            submit(s, vec![TxOp::Clone { coll, oid: object(0), dest: object(20) }, write(0, 0, vec![1; 4096].into())]);
+        }),
+    ];
+    for place in [Place::Files, Place::Raw] {
+        let disk = with_much_metadata(place);
+        for (n, kind, work) in &cases {
+            let (store, access) = (open_cold(&disk), Access::new(coll, object(*n), kind.clone()));
+            // Builds for tests count the chunks of what they clone.
+            store.reader().prefetch(&[Access::new(coll, object(*n), AccessKind::READ_ALL)]);
+            let before = waits(&disk);
+            assert!(store.reader().would_wait(&access) && waits(&disk) == before, "{place:?}: {access:?}");
+            store.reader().prefetch(from_ref(&access));
+            assert!(!store.reader().would_wait(&access), "{place:?}: {access:?}");
+            let before = waits(&disk);
+            work(&store);
+            assert_eq!(waits(&disk), before, "{place:?}: {access:?}");
+            store.close().unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_disk_gets_the_reads_of_a_prefetch_at_once() {
+    for place in [Place::Files, Place::Raw] {
+        let disk = with_much_metadata(place);
+        let store = open_cold(&disk);
+        let keys = |keys: &[&str]| {
+            Access::new(pg(0), object(1), AccessKind::OmapKeys(keys.iter().map(|k| (*k).into()).collect()))
+        };
+        store.reader().prefetch(&[keys(&["0000"])]);
+        let (before, access) = (waits(&disk), keys(&["0500", "1000", "1500"]));
+        assert!(store.reader().would_wait(&access));
+        store.reader().prefetch(from_ref(&access));
+        // What a simulated disk has begun to read is there at once.
+        assert_eq!((store.reader().would_wait(&access), waits(&disk)), (false, before), "{place:?}");
+    }
 }

@@ -130,7 +130,7 @@ impl Exec<'_, '_> {
         let count_at = e.reserve_u32();
         let (mut count, mut last) = (0, None);
         let after = piece.cursor.omap_offset.clone();
-        let more = self.scan(after.as_bytes(), b"", |key, value| {
+        let more = self.scan(after.as_bytes(), b"", u64::MAX, |key, value| {
             let fits = (e.len() as u64) < left + 4;
             if fits {
                 e.put(key);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use messages::{BackoffOp, Body, MOSDBackoff, MOSDOp, Message};
 use node::{Now, Token};
-use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
+use os::{Access, ColdStore, Coll, MemStore, ObjectRead, Transaction, TxOp};
 use osdmap::{Incremental, OsdMap};
 use pg::ops::Fetch;
 use pg::scrub::ScrubSlots;
@@ -66,6 +66,11 @@ pub struct Host {
     pub hang_at: Option<u64>,
     hanging: Vec<(Token, Coll, GHObject, u64, u64)>,
     recoveries: u32,
+    /// The store has only what was prefetched in memory.
+    pub is_cold: bool,
+    prefetched: Vec<Access>,
+    /// Prefetches that have not ended. Only the cases end them.
+    prefetches: VecDeque<(Token, Vec<Access>)>,
 }
 
 pub struct Cluster {
@@ -287,6 +292,8 @@ impl Cluster {
         let mut scrubs = std::mem::take(&mut host.scrubs);
         let mut space = std::mem::take(&mut host.space);
         let (store, failsafe_full) = (host.live.clone(), host.failsafe_full);
+        let (is_cold, prefetched) = (host.is_cold, host.prefetched.clone());
+        let store = ColdStore { store: &store, would_wait: &|access| is_cold && !prefetched.contains(access) };
         let wall = UTime::from_duration(Duration::from_secs(1_700_000_000) + self.now);
         let mut env = Env {
             now: Now { mono: self.now, wall },
@@ -389,6 +396,7 @@ impl Cluster {
                     host.unsynced.push_back((token, txn));
                 }
                 PgOutput::Read { token, coll, oid, off, len, .. } => host.reads.push_back((token, coll, oid, off, len)),
+                PgOutput::Prefetch { token, accesses } => host.prefetches.push_back((token, accesses)),
                 PgOutput::Fetch { token, source } => {
                     self.copies.push((osd, token, Fetch::new(*source, self.cfg.copy_chunk)));
                 }
@@ -625,6 +633,16 @@ impl Cluster {
         any
     }
 
+    /// Ends the oldest prefetch, and returns its accesses. Unless it `stays`, what it has read is gone again at once.
+    pub fn end_prefetch(&mut self, osd: OsdId, stays: bool) -> Option<Vec<Access>> {
+        let host = self.hosts.get_mut(&osd).expect("a host");
+        let (token, accesses) = host.prefetches.pop_front()?;
+        host.prefetched.extend(accesses.iter().filter(|_| stays).cloned());
+        self.with_pg(osd, |pg, env| pg.read_done(env, token, Ok(None)));
+        self.settle();
+        Some(accesses)
+    }
+
     /// Ends the newest read that hangs.
     pub fn end_hanging_read(&mut self, osd: OsdId) {
         let host = self.hosts.get_mut(&osd).expect("a host");
@@ -705,6 +723,7 @@ impl Cluster {
         host.unsynced.clear();
         host.held.clear();
         host.reads.clear();
+        host.prefetches.clear();
         host.hanging.clear();
         host.recoveries = 0;
         self.net.retain(|(from, to, _)| *from != osd && *to != osd);
@@ -846,6 +865,9 @@ impl Host {
             slow_disk: false,
             deaf: false,
             reads: VecDeque::new(),
+            is_cold: false,
+            prefetched: Vec::new(),
+            prefetches: VecDeque::new(),
             hang_at: None,
             hanging: Vec::new(),
             recoveries: 0,
