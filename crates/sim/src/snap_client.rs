@@ -9,12 +9,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use denc::{Decoder, from_bytes};
 use messages::PoolOp;
 use node::{Input, Node, Now, Output};
 use os::ObjectRead;
 use rados::{Client, ObjectOp, OpReply, Reply, Request};
 use sorted::SortedMap;
-use types::{PoolId, SNAP_HEAD, SnapId, errno};
+use types::{OsdOp, PoolId, SNAP_HEAD, SnapId, errno, op};
 
 use crate::client::Snaps;
 use crate::cluster::Cluster;
@@ -49,6 +50,7 @@ enum Step {
     Read {
         object: String,
         at: SnapId,
+        is_sparse: bool,
     },
 }
 
@@ -159,6 +161,16 @@ impl SnapClient {
                 after.entry(object).or_default().extend(&data);
                 op.append(data.into())
             }
+            4 if after.contains_key(&object) => {
+                let (off, len) = (self.rng.below(SIZE_MAX) as usize, self.rng.between(1, SIZE_MAX / 2) as usize);
+                let content = after.get_mut(&object).expect("just looked");
+                // Up to the end, it is a truncation.
+                match content.get_mut(off..=off + len) {
+                    Some(range) => range[..len].fill(0),
+                    None => content.truncate(off),
+                }
+                op.zero(off as u64, len as u64)
+            }
             _ => {
                 let (off, data) = (self.rng.below(SIZE_MAX) as usize, self.bytes(3_000));
                 let content = after.entry(object).or_default();
@@ -182,9 +194,13 @@ impl SnapClient {
     }
 
     fn read(&mut self, object: String, at: SnapId) {
-        let mut op = ObjectOp::new(self.pool, object.as_str()).read(0, 0);
-        op.snap = at;
-        self.op(Step::Read { object, at }, op);
+        let (op, is_sparse) = (ObjectOp::new(self.pool, object.as_str()), self.rng.percent(50));
+        let op = match is_sparse {
+            // As librbd reads.
+            true => op.push(OsdOp::extent(op::SPARSE_READ, 0, 4 << 20, Bytes::new())).stat(),
+            false => op.read(0, 0),
+        };
+        self.op(Step::Read { object, at, is_sparse }, ObjectOp { snap: at, ..op });
     }
 
     fn make_snap(&mut self) {
@@ -215,19 +231,19 @@ impl SnapClient {
                 self.snaps.remove(&snap);
                 self.work.borrow_mut().snaps_removed += 1;
             }
-            (Step::Read { object, at }, Reply::Op(r)) => self.check(&object, at, r),
+            (Step::Read { object, at, is_sparse }, Reply::Op(r)) => self.check(&object, at, is_sparse, r),
             (step, reply) => panic!("{step:?} was answered by {reply:?}"),
         }
     }
 
-    fn check(&mut self, object: &str, at: SnapId, reply: &OpReply) {
+    fn check(&mut self, object: &str, at: SnapId, is_sparse: bool, reply: &OpReply) {
         let expected = if at == SNAP_HEAD { self.heads.get(object) } else { self.snaps[&at].1.get(object) };
         let at_text = if at == SNAP_HEAD { "now".to_owned() } else { format!("at snapshot {at}") };
         match expected {
             None => assert_eq!(reply.result, -errno::ENOENT, "{object} should not be there {at_text}"),
             Some(content) => {
                 assert!(reply.result >= 0, "{object} {at_text}: {}", reply.result);
-                let got: Bytes = reply.data(0);
+                let got = if is_sparse { with_holes_filled(reply) } else { reply.data(0).into() };
                 let differs = got.iter().zip(content).position(|(a, b)| a != b);
                 let lengths = (got.len(), content.len());
                 assert!(got == *content, "{object} {at_text}: read and written differ at {differs:?} of {lengths:?}");
@@ -237,6 +253,17 @@ impl SnapClient {
             self.work.borrow_mut().reads_at_snaps += 1;
         }
     }
+}
+
+/// The contents of an object, from the reply to a sparse read and a stat.
+fn with_holes_filled(reply: &OpReply) -> Vec<u8> {
+    let (extents, mut data): (Vec<(u64, u64)>, Bytes) = from_bytes(reply.data(0)).expect("extents and their data");
+    let mut content = vec![0; Decoder::new(reply.data(1)).u64().expect("a size") as usize];
+    for (off, len) in extents {
+        content[off as usize..][..len as usize].copy_from_slice(&data.split_to(len as usize));
+    }
+    assert!(data.is_empty(), "a sparse read has returned data beyond its extents");
+    content
 }
 
 impl Node for SnapClient {
