@@ -2,12 +2,11 @@
 //!
 //! These are guesses from messages that nobody has checked yet: a wrong one costs time, and changes no result.
 
-use bytes::Bytes;
 use denc::{ByteStr, Decoder, from_bytes};
-use messages::{Body, MOSDOp, MOSDPGScan, MOSDRepOp, Message, PushOp};
+use messages::{Body, MOSDOp, MOSDPGScan, MOSDRepOp, Message, PullOp, PushOp};
 use os::{Access, AccessKind, Coll, ObjectRead, Transaction, TxOp, prefix_end};
 use types::osd_op::is_write;
-use types::{GHObject, HObject, OpArgs, OsdOp, SnapId, op};
+use types::{GHObject, HObject, OpArgs, OsdOp, SnapSet, op};
 
 use crate::env::PgConfig;
 use crate::object::SS_ATTR;
@@ -16,6 +15,8 @@ use crate::snap_map;
 /// Only so many accesses of a message are looked at, and so many omap keys of an op.
 const ACCESSES_MAX: usize = 32;
 const KEYS_MAX: usize = 256;
+/// So many objects of a listing are prefetched.
+const LISTED_MAX: usize = 512;
 /// Only so much of an op's input is looked at: keys are copied.
 const INPUT_MAX: usize = 32 << 10;
 /// Which keys a method of the class `rbd` reads is not known. This many cover the header of an image.
@@ -27,9 +28,7 @@ pub fn accesses(store: &dyn ObjectRead, cfg: &PgConfig, msg: &Message) -> Vec<Ac
         Body::MOSDOp(m) => of_request(store, cfg, m),
         Body::MOSDRepOp(m) => of_write(m),
         Body::MOSDPGPush(m) => first(m.pushes.iter().flat_map(|push| of_push(Coll::Pg(m.pgid), push))),
-        Body::MOSDPGPull(m) => {
-            first(m.pulls.iter().map(|pull| Access::new(Coll::Pg(m.pgid), pull.soid.clone(), AccessKind::Attrs)))
-        }
+        Body::MOSDPGPull(m) => first(m.pulls.iter().flat_map(|pull| of_pull(Coll::Pg(m.pgid), pull))),
         Body::MOSDPGBackfillRemove(m) => {
             first(m.objects.iter().flat_map(|(soid, _)| of_removal(Coll::Pg(m.pgid), soid.clone().into())))
         }
@@ -37,7 +36,7 @@ pub fn accesses(store: &dyn ObjectRead, cfg: &PgConfig, msg: &Message) -> Vec<Ac
             first(m.objects.iter().flat_map(|(soid, _)| of_removal(Coll::Pg(m.pgid), soid.clone().into())))
         }
         Body::MOSDPGScan(m) if m.op == MOSDPGScan::GET_DIGEST => {
-            vec![Access::new(Coll::Pg(m.pgid), m.begin.clone(), AccessKind::List { max: cfg.backfill_scan_max })]
+            of_backfill_listing(store, cfg, Coll::Pg(m.pgid), &m.begin)
         }
         _ => Vec::new(),
     }
@@ -57,6 +56,36 @@ pub(crate) fn of_removal(coll: Coll, oid: GHObject) -> impl Iterator<Item = Acce
     of_change(coll, oid, AccessKind::REMOVE)
 }
 
+/// The attributes of an object, and for a clone those of its head.
+pub(crate) fn with_head(coll: Coll, soid: &HObject) -> impl Iterator<Item = Access> {
+    let members = [soid.clone()].into_iter().chain(soid.is_snap().then(|| soid.head()));
+    members.map(move |member| Access::new(coll, member, AccessKind::Attrs))
+}
+
+/// The listing itself. Once that is in memory, the attributes of its objects: large ones are stored apart.
+pub(crate) fn of_backfill_listing(store: &dyn ObjectRead, cfg: &PgConfig, coll: Coll, begin: &HObject) -> Vec<Access> {
+    let max = cfg.backfill_scan_max;
+    let listing = Access::new(coll, begin.clone(), AccessKind::List { max });
+    let would_wait = |access: &Access| store.residency().would_wait(access);
+    if would_wait(&listing) {
+        return vec![listing];
+    }
+    let (objects, _) = store.list(coll, &listing.oid, max).unwrap_or_default();
+    objects
+        .into_iter()
+        .map(|oid| Access::new(coll, oid, AccessKind::Attrs))
+        .filter(would_wait)
+        .take(LISTED_MAX)
+        .collect()
+}
+
+/// For [`ObjectRead::shared_ranges`] of an object and these members of its family.
+pub(crate) fn of_shared_blocks(coll: Coll, soid: &HObject, members: Vec<HObject>) -> impl Iterator<Item = Access> {
+    // A removal looks up the owners of the blocks, too.
+    let own = (!members.is_empty()).then(|| Access::new(coll, soid.clone(), AccessKind::REMOVE));
+    own.into_iter().chain(members.into_iter().map(move |member| Access::new(coll, member, AccessKind::READ_ALL)))
+}
+
 fn of_request(store: &dyn ObjectRead, cfg: &PgConfig, m: &MOSDOp) -> Vec<Access> {
     let coll = Coll::Pg(m.pgid);
     if let Some((cursor, max)) = m.ops.first().and_then(listing) {
@@ -64,33 +93,29 @@ fn of_request(store: &dyn ObjectRead, cfg: &PgConfig, m: &MOSDOp) -> Vec<Access>
     }
     let head = Access::new(coll, m.hobj.head(), AccessKind::Attrs);
     let may_clone = !m.snaps.is_empty() && m.ops.iter().any(|o| is_write(o.op));
-    let (mut soid, mut after_clone) = (m.hobj.head(), false);
-    // Only the snapset tells which clone is read, and whether a write makes one.
-    if may_clone || m.hobj.is_snap() {
+    let rollback_to = m.ops.iter().find_map(|o| match (o.op, &o.args) {
+        (op::ROLLBACK, OpArgs::Snap { snapid }) => Some(*snapid),
+        _ => None,
+    });
+    // Only the snapset tells which clone is read or restored, and whether a write makes one.
+    let mut snapset = None;
+    if may_clone || m.hobj.is_snap() || rollback_to.is_some() {
         if store.residency().would_wait(&head) {
             return vec![head];
         }
-        if let Some((seq, clones)) = store.attr(coll, &head.oid, SS_ATTR.as_bytes()).ok().flatten().and_then(clones_in)
-        {
-            after_clone = may_clone && m.snaps[0] > seq;
-            soid.snap = clones.into_iter().find(|clone| *clone >= m.hobj.snap).unwrap_or(soid.snap);
-        }
+        let raw = store.attr(coll, &head.oid, SS_ATTR.as_bytes()).ok().flatten();
+        snapset = raw.and_then(|raw| SnapSet::decode_lists(raw).ok());
     }
+    let clone_with = |snap| Some(m.hobj.with_snap(*snapset.as_ref()?.clones.iter().find(|clone| **clone >= snap)?));
+    let after_clone = may_clone && snapset.as_ref().is_some_and(|set| m.snaps[0] > set.seq);
+    let soid = clone_with(m.hobj.snap).unwrap_or_else(|| m.hobj.head());
+    let restored = rollback_to.and_then(clone_with).map(|clone| Access::new(coll, clone, AccessKind::CLONE));
     let mut kinds: Vec<_> = m.ops.iter().take(ACCESSES_MAX).filter_map(|o| kind_of(o, cfg, after_clone)).collect();
     kinds.dedup();
     if after_clone && !kinds.iter().any(|kind| matches!(kind, AccessKind::Write { .. })) {
         kinds.push(AccessKind::CLONE);
     }
-    kinds.into_iter().map(|kind| Access::new(coll, soid.clone(), kind)).chain([head]).collect()
-}
-
-/// The `seq` and the `clones` of an encoded snapset, without the rest, which may be large.
-fn clones_in(snapset: Bytes) -> Option<(SnapId, Vec<SnapId>)> {
-    let fields = |d: &mut Decoder, _| {
-        let (seq, _head_exists, _snaps) = (d.u64()?, d.u8()?, d.get::<Vec<SnapId>>()?);
-        Ok((seq, d.get()?))
-    };
-    Decoder::new(snapset).versioned("SnapSet", 3, fields).ok()
+    kinds.into_iter().map(|kind| Access::new(coll, soid.clone(), kind)).chain(restored).chain([head]).collect()
 }
 
 /// Where a listing of objects begins, and how many it asks for.
@@ -101,7 +126,7 @@ fn listing(o: &OsdOp) -> Option<(HObject, u64)> {
 
 fn kind_of(o: &OsdOp, cfg: &PgConfig, after_clone: bool) -> Option<AccessKind> {
     let (off, len) = match o.args {
-        OpArgs::Extent { offset, length, .. } => (offset, length),
+        OpArgs::Extent { offset, length, .. } | OpArgs::WriteSame { offset, length, .. } => (offset, length),
         _ => (0, 0),
     };
     let input = || Decoder::new(o.indata.slice(..o.indata.len().min(INPUT_MAX)));
@@ -109,9 +134,11 @@ fn kind_of(o: &OsdOp, cfg: &PgConfig, after_clone: bool) -> Option<AccessKind> {
         op::READ | op::SPARSE_READ | op::MAPEXT | op::CMPEXT => {
             AccessKind::Read { off, len: if len == 0 { u64::MAX } else { len } }
         }
-        op::WRITE | op::ZERO => AccessKind::Write { off, len, after_clone },
+        op::WRITE | op::WRITESAME | op::ZERO => AccessKind::Write { off, len, after_clone },
         op::TRUNCATE => AccessKind::Write { off, len: u64::MAX, after_clone },
-        op::WRITEFULL | op::DELETE => AccessKind::Write { off: 0, len: u64::MAX, after_clone },
+        op::WRITEFULL | op::DELETE | op::ROLLBACK | op::COPY_FROM | op::COPY_FROM2 => {
+            AccessKind::Write { off: 0, len: u64::MAX, after_clone }
+        }
         op::OMAPGETKEYS | op::OMAPGETVALS => {
             let mut d = input();
             let (after, max): (ByteStr, u64) = d.get().ok()?;
@@ -125,6 +152,12 @@ fn kind_of(o: &OsdOp, cfg: &PgConfig, after_clone: bool) -> Option<AccessKind> {
             let mut d = input();
             let count = KEYS_MAX.min(d.u32().ok()? as usize);
             AccessKind::OmapKeys((0..count).map_while(|_| d.get().ok()).collect())
+        }
+        op::OMAP_CMP => {
+            let mut d = input();
+            let count = KEYS_MAX.min(d.u32().ok()? as usize);
+            let comparisons = (0..count).map_while(|_| d.get::<(ByteStr, (ByteStr, i32))>().ok());
+            AccessKind::OmapKeys(comparisons.map(|(key, _)| key).collect())
         }
         op::OMAPRMKEYRANGE => {
             let (from, before) = input().get().ok()?;
@@ -164,19 +197,35 @@ fn of_write(m: &MOSDRepOp) -> Vec<Access> {
     first(txn.ops.into_iter().filter_map(access).flatten())
 }
 
-/// The blocks that the new data replaces in an old copy.
+/// The blocks that the new data replaces in an old copy, and those that the last piece takes from the family.
 fn of_push(coll: Coll, push: &PushOp) -> impl Iterator<Item = Access> {
-    let write =
-        move |(off, len)| Access::new(coll, push.soid.clone(), AccessKind::Write { off, len, after_clone: false });
-    of_change(coll, push.soid.clone().into(), AccessKind::Attrs).chain(push.data_included.iter().map(write))
+    let write = move |soid: &HObject, off, len| {
+        Access::new(coll, soid.clone(), AccessKind::Write { off, len, after_clone: false })
+    };
+    let sources = push.recovery_info.clone_subset.iter().filter(|_| push.after_progress.is_complete());
+    let taken = sources.filter_map(move |(member, ranges)| {
+        let (start, end) = ranges.range_start().zip(ranges.range_end())?;
+        Some(write(member, start, end.saturating_sub(start)))
+    });
+    let replaced = push.data_included.iter().map(move |(off, len)| write(&push.soid, off, len));
+    of_change(coll, push.soid.clone().into(), AccessKind::Attrs).chain(taken).chain(replaced)
+}
+
+/// Reading the piece itself does not hold up the PG.
+fn of_pull(coll: Coll, PullOp { soid, recovery_info, recovery_progress }: &PullOp) -> impl Iterator<Item = Access> {
+    let may_share = recovery_progress.first && recovery_info.head_version.is_some();
+    let offered = recovery_info.clone_subset.keys().filter(|_| may_share).take(ACCESSES_MAX).cloned().collect();
+    with_head(coll, soid).chain(of_shared_blocks(coll, soid, offered))
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use denc::to_bytes;
+    use messages::{MOSDPGPull, MOSDPGPush};
     use os::{ColdStore, MemStore};
     use types::options::Config;
-    use types::{SNAP_HEAD, SnapSet, SpgId, features};
+    use types::{EVersion, IntervalSet, SNAP_HEAD, SnapId, SpgId, features};
 
     use super::*;
 
@@ -229,15 +278,24 @@ mod tests {
     }
 
     #[test]
+    fn a_rollback_needs_the_blocks_of_the_head_and_what_it_takes_to_clone_its_source() {
+        let rollback = OsdOp { op: op::ROLLBACK, args: OpArgs::Snap { snapid: 3 }, ..OsdOp::default() };
+        let expected = [on(SNAP_HEAD, AccessKind::REMOVE), on(4, AccessKind::CLONE), on(SNAP_HEAD, AccessKind::Attrs)];
+        assert_eq!(of(&store(), request(SNAP_HEAD, &[], rollback)), expected);
+    }
+
+    #[test]
     fn omap_ops_need_their_keys_and_bad_ones_only_the_object() {
         let first =
             |op, indata| of(&store(), request(SNAP_HEAD, &[], OsdOp { op, indata, ..OsdOp::default() })).remove(0).kind;
         let [a, m, n] = ["a", "m", "n"].map(ByteStr::from);
         let keys = to_bytes(&vec![a.clone(), m.clone()], 0);
         assert_eq!(first(op::OMAPGETVALSBYKEYS, keys), AccessKind::OmapKeys(vec![a.clone(), m.clone()]));
+        let comparisons = to_bytes(&vec![(a.clone(), (n.clone(), 1)), (m.clone(), (n.clone(), 1))], 0);
+        assert_eq!(first(op::OMAP_CMP, comparisons), AccessKind::OmapKeys(vec![a.clone(), m.clone()]));
         let with_prefix = to_bytes(&(a, (u64::MAX, m.clone())), 0);
         assert_eq!(first(op::OMAPGETVALS, with_prefix), AccessKind::OmapRange { from: m, before: Some(n), max: 1026 });
-        for op in [op::OMAPGETVALSBYKEYS, op::OMAPGETVALS, op::OMAPGETKEYS, op::OMAPRMKEYRANGE] {
+        for op in [op::OMAPGETVALSBYKEYS, op::OMAPGETVALS, op::OMAPGETKEYS, op::OMAPRMKEYRANGE, op::OMAP_CMP] {
             assert_eq!(first(op, Bytes::from_static(&[0xff; 3])), AccessKind::Attrs);
         }
     }
@@ -254,5 +312,43 @@ mod tests {
         let write = |off, len| on(SNAP_HEAD, AccessKind::Write { off, len, after_clone: true });
         let expected = [write(0, 0), write(512, 512), on(4, AccessKind::REMOVE), snap_map::entry_access(&member(4))];
         assert_eq!(of(&store(), MOSDRepOp { data, ..MOSDRepOp::default() }), expected);
+    }
+
+    #[test]
+    fn a_listing_for_backfill_comes_before_the_attributes_of_its_objects() {
+        let (store, scan) =
+            (store(), || MOSDPGScan { op: MOSDPGScan::GET_DIGEST, begin: HObject::min(), ..MOSDPGScan::default() });
+        let cold = ColdStore { store: &store, would_wait: &|_| true };
+        assert!(matches!(of(&cold, scan())[..], [Access { kind: AccessKind::List { .. }, .. }]));
+        let listed = ColdStore { store: &store, would_wait: &|access| access.kind == AccessKind::Attrs };
+        assert_eq!(of(&listed, scan()), [on(SNAP_HEAD, AccessKind::Attrs)]);
+    }
+
+    #[test]
+    fn the_source_of_a_pull_looks_for_shared_blocks_only_for_the_first_piece() {
+        let pull = |first| {
+            let mut pull = PullOp { soid: member(8), ..PullOp::default() };
+            pull.recovery_progress.first = first;
+            pull.recovery_info.head_version = Some(EVersion::new(1, 1));
+            pull.recovery_info.clone_subset.insert(member(4), IntervalSet::new());
+            of(&store(), MOSDPGPull { pulls: vec![pull], ..MOSDPGPull::default() })
+        };
+        let attrs = [on(8, AccessKind::Attrs), on(SNAP_HEAD, AccessKind::Attrs)];
+        assert_eq!(pull(false), attrs);
+        assert_eq!(pull(true), [attrs, [on(8, AccessKind::REMOVE), on(4, AccessKind::READ_ALL)]].concat());
+    }
+
+    #[test]
+    fn only_the_last_piece_of_a_push_needs_the_blocks_that_it_takes_from_clones() {
+        let push = |is_last| {
+            let mut push =
+                PushOp { soid: member(SNAP_HEAD), data_included: [(10, 5)].into_iter().collect(), ..PushOp::default() };
+            (push.after_progress.data_complete, push.after_progress.omap_complete) = (is_last, true);
+            push.recovery_info.clone_subset.insert(member(8), [(2, 8), (15, 5)].into_iter().collect());
+            of(&store(), MOSDPGPush { pushes: vec![push], ..MOSDPGPush::default() })
+        };
+        let write = |snap, off, len| on(snap, AccessKind::Write { off, len, after_clone: false });
+        assert_eq!(push(false), [on(SNAP_HEAD, AccessKind::Attrs), write(SNAP_HEAD, 10, 5)]);
+        assert_eq!(push(true), [on(SNAP_HEAD, AccessKind::Attrs), write(8, 2, 18), write(SNAP_HEAD, 10, 5)]);
     }
 }

@@ -66,6 +66,7 @@ mod primary;
 mod query;
 mod reads;
 mod recovery;
+mod recovery_prefetch;
 mod refusals;
 mod remove;
 mod replica;

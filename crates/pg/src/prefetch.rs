@@ -37,9 +37,14 @@ impl Prefetch {
     pub fn postpones_last(&mut self, env: &mut Env, accesses: impl IntoIterator<Item = Access>) -> bool {
         let waits = self.postpones(env, accesses);
         if !waits {
-            self.count = 0;
+            self.step_taken();
         }
         waits
+    }
+
+    /// The next step gets prefetches of its own.
+    pub fn step_taken(&mut self) {
+        self.count = 0;
     }
 
     pub fn running(&self) -> Option<Token> {

@@ -88,8 +88,8 @@ impl Pg {
         let pg = &mut self.pg;
         if let Some(id) = pg.reads.by_token.remove(&token) {
             self.client_read_done(env, id, token, result);
-        } else if self.role.ends_prefetch(token) {
-            // Trimming or deleting is runnable again.
+        } else if self.role.ends_prefetch(pg, env, token) {
+            // What waited for it is runnable again.
         } else if self.role.scrub_read_done(env, token, &result) {
             self.step_scrub(env);
         } else if let Some((piece, state)) = pg.piece_read(env, token, result) {
@@ -139,10 +139,10 @@ impl Pg {
 }
 
 impl Role {
-    /// Whether trimming or deleting was waiting for this token.
-    fn ends_prefetch(&mut self, token: Token) -> bool {
+    /// Whether trimming, recovery or deleting was waiting for this token.
+    fn ends_prefetch(&mut self, pg: &mut PgCopy, env: &mut Env, token: Token) -> bool {
         match self {
-            Self::Primary(p) => p.trim.read_done(token),
+            Self::Primary(p) => p.trim.read_done(token) || p.recovery_read_done(pg, env, token),
             Self::Deleting(d) => d.read_done(token),
             Self::Replica(_) | Self::Failed => false,
         }

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use messages::{MOSDPGRecoveryDelete, MOSDPGRecoveryDeleteReply};
+use node::Token;
 use os::TxOp;
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, OsdId, PgShard, Version, osdmap_flag};
@@ -17,6 +18,7 @@ use crate::awaited::{AwaitedQueue, Direction};
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
 use crate::pg::Pg;
+use crate::prefetch::Prefetch;
 use crate::primary::Primary;
 use crate::replica::Replica;
 use crate::replicated::{Pushes, Reuse, Transfer};
@@ -59,6 +61,9 @@ pub(crate) struct Recovery {
     /// Objects that hold a slot of the OSD.
     slotted: BTreeSet<HObject>,
     pub awaited: AwaitedQueue,
+    pub prefetch: Prefetch,
+    /// The slots for the objects that are being prefetched. If they were given back, less urgent PGs would get them.
+    kept_slots: u32,
     /// The OSD has been asked for slots since it last gave some.
     pub queued: bool,
     /// The cluster log says that objects are lost.
@@ -248,12 +253,13 @@ impl Recovery {
 
     /// The interval is over. Gives how many slots are free again.
     pub fn interrupt(&mut self) -> u32 {
-        std::mem::take(self).slotted.len() as u32
+        let Self { slotted, kept_slots, .. } = std::mem::take(self);
+        slotted.len() as u32 + kept_slots
     }
 }
 
 impl Pg {
-    /// Starts at most `slots` recoveries of objects and says how many it started; each comes back
+    /// Starts at most `slots` recoveries of objects and says how many slots it has taken; each comes back
     /// as [`PgOutput::RecoveryDone`].
     pub fn recover(&mut self, env: &mut Env, slots: u32) -> u32 {
         self.as_primary(env, |p, pg, env| p.recover(pg, env, slots)).unwrap_or(0)
@@ -263,6 +269,11 @@ impl Pg {
 impl Primary {
     fn recover(&mut self, pg: &mut PgCopy, env: &mut Env, slots: u32) -> u32 {
         self.recovery.queued = false;
+        if self.recovery.prefetch.running().is_some() { 0 } else { self.use_slots(pg, env, slots) }
+    }
+
+    /// Returns how many of them were taken, for objects or for a prefetch.
+    fn use_slots(&mut self, pg: &mut PgCopy, env: &mut Env, slots: u32) -> u32 {
         let recovering = matches!(self.stage(), Some(Stage::Recovering | Stage::Backfilling));
         if !recovering || pg.map.test_flag(osdmap_flag::NORECOVER) {
             return 0;
@@ -271,8 +282,13 @@ impl Primary {
             self.pause(pg, env, Halt::TooFull);
             return 0;
         }
+        let next = self.next_objects(pg, slots);
+        if self.postpones_recovery(pg, env, &next) {
+            self.recovery.kept_slots = slots;
+            return slots;
+        }
         let mut started = 0;
-        for soid in self.next_objects(pg, slots) {
+        for soid in next {
             // It may have been started together with another.
             let begun = self.recovery.is_recovering(&soid) || self.recovery.is_family_busy(&soid);
             if begun {
@@ -283,6 +299,7 @@ impl Primary {
                 // A clone that could not be read may have started its head already.
                 if !self.recovery.is_recovering(&next) && self.recover_object(pg, env, &next) {
                     self.recovery.take_slot(&next);
+                    self.recovery.prefetch.step_taken();
                     started += 1;
                     break;
                 }
@@ -291,10 +308,28 @@ impl Primary {
         if started < slots && self.is_backfilling() {
             started += self.continue_backfill(pg, env, slots - started);
         }
+        if self.recovery.prefetch.running().is_some() {
+            self.recovery.kept_slots = slots - started;
+            return slots;
+        }
         if started == 0 {
             self.recovery_idle(pg, env);
         }
         started
+    }
+
+    /// Whether it was the prefetch of recovery or backfill that has ended.
+    pub(crate) fn recovery_read_done(&mut self, pg: &mut PgCopy, env: &mut Env, token: Token) -> bool {
+        if !self.recovery.prefetch.read_done(token) {
+            return false;
+        }
+        let kept = std::mem::take(&mut self.recovery.kept_slots);
+        match kept - self.use_slots(pg, env, kept) {
+            // It may be able to use further ones.
+            0 => self.queue_recovery(pg, env),
+            slots => env.out.push(PgOutput::RecoveryDone { slots }),
+        }
+        true
     }
 }
 
@@ -422,7 +457,7 @@ impl Primary {
     }
 
     /// Other deletes that can share the message. Not those of clones, because a family has to be recovered in order.
-    fn more_deletes(&self, pg: &PgCopy, first: &HObject) -> Vec<(HObject, EVersion)> {
+    pub(crate) fn more_deletes(&self, pg: &PgCopy, first: &HObject) -> Vec<(HObject, EVersion)> {
         let ours = pg.missing.by_version();
         let theirs = self.actingbackfill.iter().filter_map(|o| self.peers.missing.get(o)).flat_map(|m| m.by_version());
         let mut more: BTreeMap<&HObject, EVersion> = BTreeMap::new();

@@ -20,7 +20,7 @@ use crate::old_copy::changed_ranges;
 const RELATIVES_MAX: usize = 32;
 
 /// The members that may have blocks of an object, among those that the receiver `has`.
-fn relatives(set: &SnapSet, soid: &HObject, has: impl Fn(&HObject) -> bool) -> Vec<HObject> {
+pub(crate) fn relatives(set: &SnapSet, soid: &HObject, has: impl Fn(&HObject) -> bool) -> Vec<HObject> {
     let at = set.clones.partition_point(|clone| *clone < soid.snap);
     let mut older =
         (0..at).rev().map(|i| (i, soid.with_snap(set.clones[i]))).filter(|(_, clone)| has(clone)).peekable();

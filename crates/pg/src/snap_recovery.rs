@@ -153,7 +153,7 @@ impl PgCopy {
 
 impl Primary {
     /// Whether a push to an OSD can rely on this member. The head does not count, because clients may write to it meanwhile.
-    fn has_clone(&self, osd: OsdId, member: &HObject) -> bool {
+    pub(crate) fn has_clone(&self, osd: OsdId, member: &HObject) -> bool {
         let is_recovered = self.peers.missing.get(&osd).is_some_and(|missing| !missing.contains(member));
         member.is_snap() && is_recovered && self.is_backfilled_at(osd, member)
     }

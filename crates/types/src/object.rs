@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
 use sorted::SortedMap;
 
@@ -174,13 +175,26 @@ impl Encode for SnapSet {
     }
 }
 
+impl SnapSet {
+    /// Decodes only `seq`, `snaps` and `clones`. The rest may be large.
+    ///
+    /// # Errors
+    /// If these are damaged.
+    pub fn decode_lists(encoded: Bytes) -> Result<Self, DecodeError> {
+        Decoder::new(encoded).versioned("SnapSet", 3, |d, _| Self::first_fields(d))
+    }
+
+    fn first_fields(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let (seq, _head_exists) = (d.u64()?, d.u8()?);
+        Ok(Self { seq, snaps: d.get()?, clones: d.get()?, ..Self::default() })
+    }
+}
+
 impl Decode for SnapSet {
     const MIN_SIZE: usize = 6;
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         d.versioned("SnapSet", 3, |d, v| {
-            let seq = d.u64()?;
-            d.u8()?;
-            let mut s = Self { seq, snaps: d.get()?, clones: d.get()?, ..Self::default() };
+            let mut s = Self::first_fields(d)?;
             s.clone_overlap = d.get()?;
             s.clone_size = d.get()?;
             if v >= 3 {

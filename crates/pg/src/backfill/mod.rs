@@ -56,6 +56,10 @@ impl Primary {
         }
         let (infos, targets) = (&self.peers.info, &self.backfill_targets);
         self.backfill.begin(targets.iter().filter_map(|o| Some((*o, infos.get(o)?.last_backfill.clone()))));
+        if !self.backfill.can_follow(&pg.log) && self.postpones_listing(pg, env, &self.backfill.last_started().clone())
+        {
+            return 0;
+        }
         let mut started = 0;
         let mut removals = SortedMap::new();
         let compared = self.compare_lists(pg, env, max, &mut started, &mut removals);
@@ -106,7 +110,13 @@ impl Primary {
         self.backfill.skip_done(&self.peers.info);
         while *started < max && self.backfill.scanning().is_empty() {
             match self.backfill.next(&self.peers.info) {
-                Next::List(from) => self.list_ours(pg, env, from)?,
+                Next::List(from) => {
+                    if self.postpones_listing(pg, env, &from) {
+                        break;
+                    }
+                    self.recovery.prefetch.step_taken();
+                    self.list_ours(pg, env, from)?;
+                }
                 Next::Ask => {
                     // The answer confirms them.
                     self.send_removals(pg, env, std::mem::take(removals));
@@ -120,7 +130,8 @@ impl Primary {
                     }
                 }
                 Next::Copy { soid, version, lacking } => {
-                    if self.replaces_damaged_copy(pg, env, &soid) {
+                    let targets: Vec<OsdId> = lacking.iter().map(|(osd, _)| *osd).collect();
+                    if self.postpones_copy(pg, env, &soid, &targets) || self.replaces_damaged_copy(pg, env, &soid) {
                         break;
                     }
                     if !lacking.is_empty() {
@@ -133,6 +144,7 @@ impl Primary {
                     // At the end, the targets get the sums of the whole PG.
                     let sum = pg.sums_of(env, &soid).unwrap_or_default();
                     self.backfill.pass(soid, sum);
+                    self.recovery.prefetch.step_taken();
                 }
                 Next::End => break,
             }

@@ -181,10 +181,15 @@ impl Backfill {
         self.theirs.values().map(|i| &i.begin).min().cloned().unwrap_or_else(HObject::max)
     }
 
-    /// Brings our list up to the newest write. False if the log does not reach back to when the list was made.
+    /// Whether the log reaches back to when our list was made.
+    pub(super) fn can_follow(&self, log: &PgLog) -> bool {
+        self.ours.version >= log.tail
+    }
+
+    /// Brings our list up to the newest write. False if it [cannot](Self::can_follow).
     pub(super) fn follow_log(&mut self, log: &PgLog) -> bool {
         self.ours.begin = self.last_started.clone();
-        let reaches = self.ours.version >= log.tail;
+        let reaches = self.can_follow(log);
         if reaches {
             self.ours.follow(log);
         }

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use denc::ByteStr;
 use messages::{MOSDPGPush, Message, ObjectRecoveryInfo, ObjectRecoveryProgress, PushOp};
 use node::{Level, Token};
-use os::{Coll, ReadError, TxOp};
+use os::{Access, AccessKind, Coll, ReadError, TxOp};
 use sorted::SortedMap;
-use types::{GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet, op_flag};
+use types::{GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet, object_flag, op_flag};
 
 use super::piece_reads::{Part, PieceReads, ranges_to_read};
 use crate::copy::PgCopy;
@@ -33,6 +33,9 @@ const ATTRS_WITH_OMAP_MAX: u64 = 1 << 20;
 const AWAITED_PIECE_MAX: u64 = 1 << 20;
 /// … and if it recovers many objects. The store compresses at most this much at a time.
 pub(crate) const AWAITED_PIECE_MIN: u64 = 128 << 10;
+
+/// The size of a piece whose omap entries may not be in memory. One prefetch covers that many.
+const PREFETCHED_PIECE_MAX: u64 = 128 << 10;
 
 /// About the least memory that an omap entry takes while it is sent.
 const OMAP_ENTRY_BYTES: u64 = 128;
@@ -76,6 +79,16 @@ impl Piece {
     /// The ranges to read for it.
     fn ranges(&self) -> Vec<(u64, u64)> {
         ranges_to_read(&self.transfer.info.copy_subset, self.transfer.progress.data_recovered_to, self.max_bytes)
+    }
+
+    /// The omap entries for a piece of [`PREFETCHED_PIECE_MAX`]. A salvage chooses the size of its pieces itself.
+    fn omap_access(&self, coll: Coll) -> Option<Access> {
+        let Transfer { info, progress, .. } = &self.transfer;
+        (info.oi.test_flag(object_flag::OMAP) && !progress.omap_complete && !self.is_salvage).then(|| {
+            let max = (PREFETCHED_PIECE_MAX / OMAP_ENTRY_BYTES) as usize + OMAP_FIRST_PAGE;
+            let kind = AccessKind::OmapRange { from: progress.omap_recovered_to.clone(), before: None, max };
+            Access::new(coll, info.soid.clone(), kind)
+        })
     }
 }
 
@@ -170,9 +183,17 @@ impl PgCopy {
         })
     }
 
-    /// Reads a piece's data, or sends it at once if there is none.
-    pub(crate) fn start_piece(&mut self, env: &mut Env, piece: Piece) -> PieceState {
+    /// Reads a piece's data, and its omap entries if they may not be in memory. If there is nothing to read, sends it at once.
+    pub(crate) fn start_piece(&mut self, env: &mut Env, mut piece: Piece) -> PieceState {
         let mut reads = Vec::new();
+        let store = env.store.residency();
+        if let Some(omap) = piece.omap_access(self.coll()).filter(|omap| store.is_cold() || store.would_wait(omap)) {
+            piece.max_bytes = piece.max_bytes.min(PREFETCHED_PIECE_MAX);
+            let token = env.tokens.next();
+            env.out.push(PgOutput::Prefetch { token, accesses: vec![omap] });
+            // It ends like a read that finds no data.
+            reads.push((token, 0));
+        }
         for (off, len) in piece.ranges() {
             let (token, oid) = (env.tokens.next(), piece.transfer.info.soid.clone().into());
             env.out.push(PgOutput::Read { token, coll: self.coll(), oid, off, len, fresh: false });

@@ -16,7 +16,7 @@ mod sweep;
 use std::fmt::Write;
 use std::time::Duration;
 
-use cluster::{Cluster, append, copy_from, get, put, remove, roll_back, take, watch, write_at};
+use cluster::{Cluster, append, copy_from, get, put, remove, roll_back, set_keys, take, watch, write_at};
 use os::ObjectRead;
 use types::OsdId;
 use types::osd_op::watch_op;
@@ -37,10 +37,13 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["prefetch", osd, how @ ("all" | "in_vain")] => {
             return Some(std::iter::from_fn(|| c.end_prefetch(num(osd), *how == "all")).take(1000).count().to_string());
         }
+        ["slots", osd] => return Some(c.hosts[&num(osd)].slots.to_string()),
         ["state"] => return Some(c.state()),
         ["compare"] => return Some(c.compare()),
         ["extents", osd, name] => return Some(c.extents(num(osd), name)),
         ["put", name, text] => return op(c, primary, name, put(text)),
+        // Sets this many keys of the omap.
+        ["keys", name, count] => return op(c, primary, name, set_keys(num(count) as usize)),
         ["append", name, text] => return op(c, primary, name, append(text)),
         ["get", name] => return op(c, primary, name, get()),
         ["rm", name] => return op(c, primary, name, remove()),

@@ -25,7 +25,7 @@ use types::pool::PgMergeMeta;
 use types::{EntityAddr, EntityAddrVec, Epoch, GHObject, OsdId, PgId, PgPool, SNAP_HEAD, SpgId, UTime, Uuid, features};
 
 use client::COPY_TID;
-pub use client::{append, copy_from, get, list, put, remove, roll_back, swap, take, watch, write_at};
+pub use client::{append, copy_from, get, list, put, remove, roll_back, set_keys, swap, take, watch, write_at};
 
 pub const POOL: i64 = 1;
 
@@ -66,6 +66,8 @@ pub struct Host {
     pub hang_at: Option<u64>,
     hanging: Vec<(Token, Coll, GHObject, u64, u64)>,
     recoveries: u32,
+    /// How many slots for objects the PG holds.
+    pub slots: i64,
     /// The store has only what was prefetched in memory.
     pub is_cold: bool,
     prefetched: Vec<Access>,
@@ -396,6 +398,7 @@ impl Cluster {
                     host.unsynced.push_back((token, txn));
                 }
                 PgOutput::Read { token, coll, oid, off, len, .. } => host.reads.push_back((token, coll, oid, off, len)),
+                PgOutput::RecoveryDone { slots } => host.slots -= i64::from(slots),
                 PgOutput::Prefetch { token, accesses } => host.prefetches.push_back((token, accesses)),
                 PgOutput::Fetch { token, source } => {
                     self.copies.push((osd, token, Fetch::new(*source, self.cfg.copy_chunk)));
@@ -425,7 +428,6 @@ impl Cluster {
                 | PgOutput::UpdateLocal { .. }
                 | PgOutput::CancelRemote
                 | PgOutput::CancelSnapTrim
-                | PgOutput::RecoveryDone { .. }
                 | PgOutput::PeersChanged => (),
             }
         }
@@ -654,9 +656,9 @@ impl Cluster {
         for osd in self.hosts.keys().copied().collect::<Vec<_>>() {
             let host = self.hosts.get_mut(&osd).expect("a host");
             if std::mem::take(&mut host.recoveries) > 0 {
-                self.with_pg(osd, |pg, env| {
-                    pg.recover(env, 3);
-                });
+                let mut taken = 0;
+                self.with_pg(osd, |pg, env| taken = pg.recover(env, 3));
+                self.hosts.get_mut(&osd).expect("a host").slots += i64::from(taken);
                 any = true;
             }
         }
@@ -724,6 +726,7 @@ impl Cluster {
         host.held.clear();
         host.reads.clear();
         host.prefetches.clear();
+        host.slots = 0;
         host.hanging.clear();
         host.recoveries = 0;
         self.net.retain(|(from, to, _)| *from != osd && *to != osd);
@@ -865,6 +868,7 @@ impl Host {
             slow_disk: false,
             deaf: false,
             reads: VecDeque::new(),
+            slots: 0,
             is_cold: false,
             prefetched: Vec::new(),
             prefetches: VecDeque::new(),
