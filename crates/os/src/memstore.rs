@@ -46,9 +46,10 @@ struct Object {
     attrs: SortedMap<ByteStr, Bytes>,
     omap_header: Bytes,
     omap: BTreeMap<ByteStr, Bytes>,
-    /// See [`MemStore::make_data_unreadable`] and [`MemStore::make_omap_unreadable`].
+    /// See [`MemStore::make_data_unreadable`] and the methods after it.
     data_unreadable: bool,
     omap_unreadable: bool,
+    attrs_unreadable: bool,
     /// See [`MemStore::make_block_unreadable`].
     bad_pages: BTreeSet<u64>,
 }
@@ -75,6 +76,9 @@ impl Object {
                 self.bad_pages.remove(&index);
             } else {
                 change(self.pages.entry(index).or_default(), |page| page[at..at + len].copy_from_slice(&part));
+                if at == 0 && off + len as u64 == self.size {
+                    self.bad_pages.remove(&index);
+                }
             }
             off += len as u64;
         }
@@ -236,6 +240,16 @@ impl MemStore {
     pub fn make_omap_unreadable(&mut self, coll: Coll, oid: &GHObject) -> Result<(), ApplyError> {
         let object = self.find(coll, oid)?.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()))?;
         object.omap_unreadable = true;
+        Ok(())
+    }
+
+    /// The same for its single attributes.
+    ///
+    /// # Errors
+    /// See [`ApplyError`].
+    pub fn make_attrs_unreadable(&mut self, coll: Coll, oid: &GHObject) -> Result<(), ApplyError> {
+        let object = self.find(coll, oid)?.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()))?;
+        object.attrs_unreadable = true;
         Ok(())
     }
 
@@ -497,7 +511,15 @@ impl ObjectRead for MemStore {
     }
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        Ok(self.object(coll, oid).and_then(|o| o.attrs.get(name).cloned()))
+        match self.object(coll, oid) {
+            Some(o) if o.attrs_unreadable => Err(ReadError::Io {
+                coll,
+                oid: oid.clone().into(),
+                off: 0,
+                why: "the attributes cannot be read".into(),
+            }),
+            found => Ok(found.and_then(|o| o.attrs.get(name).cloned())),
+        }
     }
 
     fn attrs(&self, coll: Coll, oid: &GHObject) -> Result<Option<SortedMap<ByteStr, Bytes>>, ReadError> {

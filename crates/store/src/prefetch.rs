@@ -213,7 +213,8 @@ impl Search<'_> {
             let replaced = (off / BLOCK).saturating_sub(start) as usize..(stop.div_ceil(BLOCK) - start) as usize;
             let old = Chunk(chunk.0.iter().take(replaced.end).skip(replaced.start).cloned().collect());
             self.owners_of_blocks(if is_shared { &chunk } else { &old });
-            for edge in [off, end].into_iter().filter(|at| !at.is_multiple_of(BLOCK) && at / INLINE_SIZE == number) {
+            let keeps_data = |at: &u64| !at.is_multiple_of(BLOCK) && (*at == off || end < onode.size);
+            for edge in [off, end].into_iter().filter(|at| keeps_data(at) && at / INLINE_SIZE == number) {
                 self.data_of(&chunk.get((edge / BLOCK - start) as usize));
             }
             // A small rest of a compressed extent is stored as plain blocks.

@@ -99,7 +99,8 @@ impl Exec<'_, '_> {
         self.create_object();
         let size = self.obs.oi.size;
         if len < size {
-            self.push(TxOp::Truncate { coll: self.coll(), oid: self.goid.clone(), size: len });
+            // Within a block, the store would read and write it only for the write to replace it.
+            self.push(TxOp::Truncate { coll: self.coll(), oid: self.goid.clone(), size: len - len % os::BLOCK });
         }
         self.obs.oi.set_data_digest(self.msg.known_crcs.crc32c(u32::MAX, &data));
         if len > 0 {

@@ -151,7 +151,9 @@ impl Stage<'_> {
                 }
                 continue;
             }
-            let old = self.block(onode, i)?;
+            // Nothing is left of a last block that is written from its start to the object's end, even if it was damaged.
+            let is_replaced = start == i * BLOCK && stop == onode.size;
+            let old = if is_replaced { Block::Hole } else { self.block(onode, i)? };
             let mut block = self.old_block(&old);
             block.data[(start - i * BLOCK) as usize..(stop - i * BLOCK) as usize].copy_from_slice(&data[part]);
             pieces.push(self.replace_block(phys, block, onode, i)?);

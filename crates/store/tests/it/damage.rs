@@ -117,6 +117,24 @@ fn what_is_written_into_a_bad_block_leaves_it_bad_until_all_of_it_is_written() {
 }
 
 #[test]
+fn a_bad_last_block_is_good_again_when_it_is_written_up_to_the_end_of_its_object() {
+    let disk = disk_with(1);
+    open(&disk).unwrap().close().unwrap();
+    disk.block.flip_bits(find(&*disk.block, &[1; 4096]) + 7, 1);
+    let store = open(&disk).unwrap();
+    let write = |off, len| TxOp::Write { coll: COLL, oid: object(0), off, data: vec![9; len].into(), fadvise: 0 };
+    let read_after = |token, op| {
+        store.submit(token, &Transaction { ops: vec![op] }).unwrap();
+        store.commit_step().unwrap();
+        store.read(COLL, &object(0), 0, 5000).ok().flatten()
+    };
+    assert_eq!(read_after(10, TxOp::Truncate { coll: COLL, oid: object(0), size: 2000 }), None);
+    assert_eq!(read_after(11, write(0, 1999)), None);
+    assert_eq!(read_after(12, write(1, 1999)), None);
+    assert_eq!(read_after(13, write(0, 2000)).unwrap(), vec![9; 2000]);
+}
+
+#[test]
 fn a_disk_that_hiccups_twice_makes_no_block_bad() {
     let disk = disk_with(1);
     let store = open(&disk).unwrap();
