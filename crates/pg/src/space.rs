@@ -39,7 +39,7 @@ const WRITE_MIN: u64 = 16 << 10;
 const OMAP_SET_MIN: u64 = 128;
 /// A clone shares the blocks of its source; the list of them takes this fraction of the data.
 const CLONE_SHARE: u64 = 256;
-/// Removing a range of omap keys takes space before it frees any. Up to this much, the reserve has it.
+/// Removing omap keys takes space before it frees any. Up to this much, the reserve has it.
 const SMALL_REMOVAL: u64 = 1 << 20;
 
 /// After this time without a write to an OSD, one may take all that it has reported, except for the hard reserve. So a write
@@ -248,6 +248,7 @@ impl PeerSpace {
 pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
     // Keys share their blocks, in however many operations they come.
     let mut omap_min = WRITE_MIN;
+    let mut removals = 0;
     let each = |op: &TxOp| match op {
         TxOp::Write { data, .. } => WRITE_MIN + data.len() as u64,
         TxOp::OmapSet { keys, .. } => {
@@ -262,18 +263,28 @@ pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction
             WRITE_MIN + size / CLONE_SHARE + omap
         }
         TxOp::OmapRmRange { oid, first, last, .. } => {
-            let keys = omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key.len());
-            if keys > SMALL_REMOVAL { keys } else { 0 }
+            removals += omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key.len());
+            0
+        }
+        TxOp::OmapRm { keys, .. } => {
+            removals += keys.iter().map(|key| row_space(key.len())).sum::<u64>();
+            0
         }
         TxOp::CloneRange { len, .. } => WRITE_MIN + len / CLONE_SHARE,
         TxOp::Create { .. } | TxOp::Touch { .. } | TxOp::Truncate { .. } | TxOp::Zero { .. } => WRITE_MIN,
         _ => 0,
     };
-    txn.ops.iter().map(each).sum()
+    let sum: u64 = txn.ops.iter().map(each).sum();
+    if removals > SMALL_REMOVAL { sum + removals } else { sum }
 }
 
-/// The space for rows that replace or copy those of an omap in a range of keys. `row_bytes` has what each of them holds. They
-/// are written twice: for the log, and at the checkpoint.
+/// The space for a row of this size. It is written twice: for the log, and at the checkpoint.
+fn row_space(bytes: usize) -> u64 {
+    const OVERHEAD: usize = 24;
+    2 * (OVERHEAD + bytes) as u64
+}
+
+/// The space for rows that replace or copy those of an omap in a range of keys. `row_bytes` has what each of them holds.
 fn omap_sum(
     store: &dyn ObjectRead,
     coll: Coll,
@@ -282,16 +293,15 @@ fn omap_sum(
     row_bytes: impl Fn(&[u8], &[u8]) -> usize,
 ) -> u64 {
     const PAGE: usize = 256;
-    const ROW_OVERHEAD: usize = 24;
     let (mut after, mut sum) = (from.to_vec(), 0);
     while let Ok((rows, has_more)) = store.omap_between(coll, oid, Some(&after), to, PAGE) {
-        sum += rows.iter().map(|(key, value)| ROW_OVERHEAD + row_bytes(key.as_bytes(), value)).sum::<usize>();
+        sum += rows.iter().map(|(key, value)| row_space(row_bytes(key.as_bytes(), value))).sum::<u64>();
         match rows.last() {
             Some((last, _)) if has_more => after = last.as_bytes().to_vec(),
             _ => break,
         }
     }
-    2 * sum as u64
+    sum
 }
 
 /// Whether a write may be made now.
@@ -500,5 +510,13 @@ mod tests {
         assert!(fits(false, 4, 100), "it has begun");
         assert!(fits(true, 1, 100), "it is complete");
         assert!(fits(true, 100, 0), "it is the only one");
+    }
+
+    #[test]
+    fn removing_many_omap_keys_needs_space_in_however_many_operations_they_come() {
+        let (coll, keys) = (Coll::Pg(PG), (0..1000).map(|n| format!("{n:0100}").into()).collect());
+        let remove = TxOp::OmapRm { coll, oid: GHObject::min(), keys };
+        let needed = |ops| space_needed(&os::MemStore::new(), coll, &Transaction { ops: vec![remove.clone(); ops] });
+        assert_eq!([needed(1), needed(10)], [0, 2_480_000]);
     }
 }
