@@ -81,8 +81,9 @@ pub(crate) fn of_backfill_listing(store: &dyn ObjectRead, cfg: &PgConfig, coll: 
 
 /// For [`ObjectRead::shared_ranges`] of an object and these members of its family.
 pub(crate) fn of_shared_blocks(coll: Coll, soid: &HObject, members: Vec<HObject>) -> impl Iterator<Item = Access> {
-    // A removal looks up the owners of the blocks, too.
-    let own = (!members.is_empty()).then(|| Access::new(coll, soid.clone(), AccessKind::REMOVE));
+    // Before it searches several members, the store looks up the owners of the blocks, as for a removal.
+    let kind = if members.len() > 2 { AccessKind::REMOVE } else { AccessKind::READ_ALL };
+    let own = (!members.is_empty()).then(|| Access::new(coll, soid.clone(), kind));
     own.into_iter().chain(members.into_iter().map(move |member| Access::new(coll, member, AccessKind::READ_ALL)))
 }
 
@@ -335,7 +336,7 @@ mod tests {
         };
         let attrs = [on(8, AccessKind::Attrs), on(SNAP_HEAD, AccessKind::Attrs)];
         assert_eq!(pull(false), attrs);
-        assert_eq!(pull(true), [attrs, [on(8, AccessKind::REMOVE), on(4, AccessKind::READ_ALL)]].concat());
+        assert_eq!(pull(true), [attrs, [on(8, AccessKind::READ_ALL), on(4, AccessKind::READ_ALL)]].concat());
     }
 
     #[test]

@@ -167,12 +167,12 @@ impl PgCopy {
         let mut wrong = Vec::new();
         let since = self.log.after(self.info.last_complete).rev();
         for e in since.filter(|e| !e.is_error() && e.soid <= self.info.last_backfill) {
-            if !seen.insert(&e.soid) {
+            if !seen.insert(&e.soid) || self.missing.contains(&e.soid) {
                 continue;
             }
             let stored = self.stored_version(env.store, &e.soid)?;
             let is_here = if e.is_delete() { stored.is_none() } else { stored.is_some_and(|v| v >= e.version) };
-            if !is_here && !self.missing.contains(&e.soid) {
+            if !is_here {
                 wrong.push((e.soid.clone(), e.version, stored.unwrap_or_default(), e.is_delete()));
             }
         }

@@ -65,6 +65,20 @@ impl Missing {
         self.set.by_version()
     }
 
+    /// The same from the version `first` on, without the objects at the beginning that are to be skipped. Moves `first` past
+    /// those, so that the next search does not look at them again.
+    pub fn by_version_skipping<'a>(
+        &'a self,
+        first: &mut EVersion,
+        skips: &dyn Fn(&HObject) -> bool,
+    ) -> impl Iterator<Item = &'a HObject> + use<'a> {
+        let mut rest = self.set.by_version_from(*first).peekable();
+        while let Some((version, _)) = rest.next_if(|(_, soid)| skips(soid)) {
+            *first = *version;
+        }
+        rest.map(|(_, soid)| soid)
+    }
+
     /// The version of the oldest write that is missing.
     pub fn oldest_need(&self) -> Option<EVersion> {
         self.set.oldest_need()
@@ -179,5 +193,22 @@ mod tests {
         missing.add(&soid, version, EVersion::ZERO, false);
         missing.clear();
         assert!(missing.is_empty() && !missing.has_changes());
+    }
+
+    #[test]
+    fn objects_that_a_search_has_skipped_are_not_looked_at_again() {
+        let mut missing = Missing::default();
+        (1..=100).for_each(|hash| {
+            missing.add(&HObject { hash, ..HObject::default() }, EVersion::new(1, hash.into()), EVersion::ZERO, false)
+        });
+        let (mut first, looked_at) = (EVersion::ZERO, std::cell::Cell::new(0));
+        let skips = |soid: &HObject| {
+            looked_at.update(|count| count + 1);
+            soid.hash <= 97 || soid.hash == 99
+        };
+        for expected in [98, 2] {
+            let hashes: Vec<u32> = missing.by_version_skipping(&mut first, &skips).map(|soid| soid.hash).collect();
+            assert_eq!((hashes, looked_at.take()), (vec![98, 99, 100], expected));
+        }
     }
 }

@@ -64,6 +64,8 @@ pub(crate) struct Recovery {
     pub prefetch: Prefetch,
     /// The slots for the objects that are being prefetched. If they were given back, less urgent PGs would get them.
     kept_slots: u32,
+    /// For each member, the version before which all that it lacks was unfound. The search for the next object begins there.
+    unfound_up_to: SortedMap<OsdId, EVersion>,
     /// The OSD has been asked for slots since it last gave some.
     pub queued: bool,
     /// The cluster log says that objects are lost.
@@ -335,11 +337,28 @@ impl Primary {
 
 impl Primary {
     /// The next objects to recover: what we lack first, then what replicas lack, oldest writes first.
-    fn next_objects(&self, pg: &PgCopy, max: u32) -> Vec<HObject> {
-        let ours = pg.missing.by_version();
-        let theirs = self.actingbackfill.iter().filter_map(|o| self.peers.missing.get(o)).flat_map(|m| m.by_version());
+    fn next_objects(&mut self, pg: &PgCopy, max: u32) -> Vec<HObject> {
+        let next = self.search_missing(pg, max);
+        if next.is_empty() && self.recovery.unfound_up_to.values().any(|version| !version.is_zero()) {
+            // Some may have been found since.
+            self.recovery.unfound_up_to.clear();
+            return self.search_missing(pg, max);
+        }
+        next
+    }
+
+    fn search_missing(&mut self, pg: &PgCopy, max: u32) -> Vec<HObject> {
+        let theirs = self.actingbackfill.iter().filter_map(|osd| Some((*osd, self.peers.missing.get(osd)?)));
+        let is_unfound = |soid: &HObject| self.missing_loc.is_unfound(&pg.head_first(soid));
+        let lists: Vec<_> = [(pg.whoami, &pg.missing)]
+            .into_iter()
+            .chain(theirs)
+            .map(|(osd, missing)| {
+                missing.by_version_skipping(self.recovery.unfound_up_to.entry(osd).or_default(), &is_unfound)
+            })
+            .collect();
         let mut next = Vec::new();
-        for soid in ours.chain(theirs) {
+        for soid in lists.into_iter().flatten() {
             if next.len() >= max as usize {
                 break;
             }

@@ -74,6 +74,11 @@ impl PgMissing {
         self.rmissing.iter().map(|(_, oid)| oid)
     }
 
+    /// The same from this version on, with the versions.
+    pub fn by_version_from(&self, first: EVersion) -> impl Iterator<Item = &(EVersion, HObject)> {
+        self.rmissing.range((first, HObject::min())..)
+    }
+
     pub fn len(&self) -> usize {
         self.items.len()
     }

@@ -19,12 +19,13 @@ mod target;
 mod walk;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use messages::{MOSDPGBackfill, MOSDPGBackfillRemove, MOSDPGScan};
 use node::Level;
 use os::ReadError;
 use sorted::SortedMap;
-use types::{EVersion, GHObject, HObject, ObjectStatSum, OsdId, PgShard, osdmap_flag};
+use types::{EVersion, GHObject, HObject, ObjectStatSum, OsdId, PgShard, SnapSet, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -34,6 +35,9 @@ use crate::reserve::{Halt, Stage};
 
 pub(crate) use walk::{Backfill, Interval};
 use walk::{Next, Progress};
+
+/// A target removes the objects of a message in one step, and its clients wait meanwhile.
+const REMOVALS_MAX: usize = 8;
 
 impl Primary {
     pub(crate) fn is_backfilling(&self) -> bool {
@@ -79,10 +83,9 @@ impl Primary {
     }
 
     fn send_removals(&mut self, pg: &PgCopy, env: &mut Env, removals: SortedMap<OsdId, Vec<(HObject, EVersion)>>) {
-        let (pgid, map_epoch) = (pg.id, pg.map.epoch);
         for (osd, objects) in removals {
             self.backfill.note_removed(osd, &objects);
-            env.send_osd(osd, MOSDPGBackfillRemove { pgid, map_epoch, objects });
+            pg.send_removals(env, osd, &objects);
         }
     }
 
@@ -108,6 +111,8 @@ impl Primary {
             self.list_ours(pg, env, from)?;
         }
         self.backfill.skip_done(&self.peers.info);
+        // The snapset of the last clone. A large one would not stay among the contexts, and be decoded for each.
+        let mut family: Option<(HObject, Arc<SnapSet>)> = None;
         while *started < max && self.backfill.scanning().is_empty() {
             match self.backfill.next(&self.peers.info) {
                 Next::List(from) => {
@@ -142,7 +147,10 @@ impl Primary {
                         self.send_to_targets(pg, env, &soid, version, &lacking);
                     }
                     // At the end, the targets get the sums of the whole PG.
-                    let sum = pg.sums_of(env, &soid).unwrap_or_default();
+                    family.take_if(|(member, _)| !member.is_same_family(&soid));
+                    let set =
+                        soid.is_snap().then(|| &*family.get_or_insert_with(|| (soid.clone(), pg.family(env, &soid))).1);
+                    let sum = pg.sums_of(env, &soid, set).unwrap_or_default();
                     self.backfill.pass(soid, sum);
                     self.recovery.prefetch.step_taken();
                 }
@@ -216,15 +224,12 @@ impl Primary {
     /// The session with a target was lost, and with it what was on its way. (`transfer_again` resends objects that were
     /// being pushed. If the target forgets its progress, that costs only a comparison.)
     pub(crate) fn backfill_again(&mut self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
-        let (pgid, map_epoch) = (pg.id, pg.map.epoch);
         let mut objects = self.backfill.removed(osd);
         // The write that created an object again removes it from the target first.
         let written = |o: &HObject| pg.contexts.get(o).is_some_and(|c| c.obs.exists);
         objects
             .retain(|(soid, _)| !written(soid) && matches!(env.store.stat(pg.coll(), &soid.clone().into()), Ok(None)));
-        if !objects.is_empty() {
-            env.send_osd(osd, MOSDPGBackfillRemove { pgid, map_epoch, objects });
-        }
+        pg.send_removals(env, osd, &objects);
         if self.backfill.scanning().contains(&osd) {
             self.ask_for_list(pg, env, osd);
         }
@@ -375,15 +380,16 @@ impl Primary {
 }
 
 impl PgCopy {
+    fn send_removals(&self, env: &mut Env, to: OsdId, objects: &[(HObject, EVersion)]) {
+        for some in objects.chunks(REMOVALS_MAX) {
+            env.send_osd(to, MOSDPGBackfillRemove { pgid: self.id, map_epoch: self.map.epoch, objects: some.to_vec() });
+        }
+    }
+
     /// What one object adds to the sums of a copy (Ceph: `add_object_context_to_pg_stat`).
-    fn sums_of(&mut self, env: &Env, soid: &HObject) -> Result<ObjectStatSum, ReadError> {
-        let coll = self.coll();
-        let head = soid.is_snap().then(|| soid.head());
-        let clone_bytes = match head {
-            Some(head) => self.contexts.load(env.store, coll, &head)?.ssc.clone_bytes(soid.snap),
-            None => None,
-        };
-        let ObjectContext { obs, .. } = self.contexts.load(env.store, coll, soid)?;
+    fn sums_of(&mut self, env: &Env, soid: &HObject, family: Option<&SnapSet>) -> Result<ObjectStatSum, ReadError> {
+        let clone_bytes = family.and_then(|set| set.clone_bytes(soid.snap));
+        let ObjectContext { obs, .. } = self.contexts.load(env.store, self.coll(), soid)?;
         let is = |flag: u32| i64::from(obs.oi.flags & flag != 0);
         Ok(ObjectStatSum {
             num_objects: 1,

@@ -7,6 +7,7 @@ use sorted::SortedMap;
 use types::{HObject, ObjectStatSum, OsdId, PgId, ScrubMap, ScrubObject};
 
 use super::Kind;
+use super::bad_objects::BadObjects;
 use super::candidate::info_in;
 use super::compare::{Compared, Finding, PgFacts, compare};
 use super::results::Results;
@@ -31,7 +32,7 @@ pub(super) struct Findings {
     /// The number of objects of which copies are missing, and of those with bad copies.
     pub missing: usize,
     pub inconsistent: usize,
-    pub objects: Vec<Finding>,
+    pub objects: BadObjects,
     /// The heads with errors in their snapsets.
     pub bad_snapsets: BTreeSet<HObject>,
     /// The number of snapsets that were corrected.
@@ -61,8 +62,7 @@ impl Findings {
         results: &mut Results,
     ) -> (Vec<DigestUpdate>, Vec<CorrectedSnapset>) {
         let mut messages = Vec::new();
-        let first_finding = self.objects.len();
-        let (auth_copies, mut digests) = self.compare_objects(pg, env, maps, results, &mut messages);
+        let (auth_copies, mut digests, found) = self.compare_objects(pg, env, maps, results, &mut messages);
         let mut families = snapsets::check(kind.mode(), pg.id.pgid, &auth_copies);
         self.shallow += families.errors;
         self.bad_snapsets.append(&mut families.bad);
@@ -74,7 +74,6 @@ impl Findings {
         }
         log_errors(pg.id.pgid, env, messages);
         // All members apply changes to what the primary's copy has, so the whole family must be consistent.
-        let found = &self.objects[first_finding..];
         let of_family = |head: &HObject| found.iter().filter(|f| f.soid.is_same_family(head)).collect::<Vec<_>>();
         digests.retain(|d| of_family(&d.soid).is_empty());
         let corrected = if kind.repair { families.corrected } else { Vec::new() };
@@ -85,10 +84,12 @@ impl Findings {
                 self.repair_again = true;
             }
         }
+        let repairs_max = if kind.repair && kind.deep { env.cfg.scrub.repairs_max } else { 0 };
+        self.objects.add(found, pg.whoami, &self.bad_snapsets, repairs_max);
         (digests, now)
     }
 
-    /// Returns the authoritative copies, and digests that can be recorded.
+    /// Returns the authoritative copies, digests that can be recorded, and the findings.
     fn compare_objects(
         &mut self,
         pg: &PgCopy,
@@ -96,12 +97,12 @@ impl Findings {
         maps: &SortedMap<OsdId, ScrubMap>,
         results: &mut Results,
         messages: &mut Vec<String>,
-    ) -> (BTreeMap<HObject, ScrubObject>, Vec<DigestUpdate>) {
+    ) -> (BTreeMap<HObject, ScrubObject>, Vec<DigestUpdate>, Vec<Finding>) {
         let (last_update, max_object_size) = (pg.info.last_update, env.cfg.max_object_size);
         let facts = PgFacts { pgid: pg.id.pgid, primary: pg.whoami, max_object_size, last_update };
         let objects: BTreeSet<&HObject> = maps.values().flat_map(|m| m.objects.keys()).collect();
         let logged = newest_entries(&pg.log, &objects);
-        let (mut auth_copies, mut digests) = (BTreeMap::new(), Vec::new());
+        let (mut auth_copies, mut digests, mut found) = (BTreeMap::new(), Vec::new(), Vec::new());
         for soid in objects {
             let entry = logged.get(soid).copied().unwrap_or(Logged::Nothing);
             let Compared { auth, finding } = compare(facts, soid, maps, entry);
@@ -125,10 +126,10 @@ impl Findings {
                 self.inconsistent += usize::from(finding.bad > finding.missing);
                 messages.append(&mut finding.messages);
                 results.add_object(&finding.report);
-                self.objects.push(finding);
+                found.push(finding);
             }
         }
-        (auth_copies, digests)
+        (auth_copies, digests, found)
     }
 }
 

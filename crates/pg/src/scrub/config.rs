@@ -24,6 +24,8 @@ pub struct ScrubConfig {
     pub auto_repair: bool,
     /// A scheduled scrub that finds more inconsistent objects than this repairs none of them.
     pub auto_repair_num_errors: usize,
+    /// About so many objects are repaired after one scrub; each takes memory until then. Not an option.
+    pub repairs_max: usize,
     pub load_threshold: f64,
     pub during_recovery: bool,
     /// From, until; all day if they are equal.
@@ -51,6 +53,7 @@ impl ScrubConfig {
             deep_randomize_ratio: c.f64("osd_deep_scrub_randomize_ratio"),
             auto_repair: c.bool("osd_scrub_auto_repair"),
             auto_repair_num_errors: count("osd_scrub_auto_repair_num_errors"),
+            repairs_max: 50_000,
             load_threshold: c.f64("osd_scrub_load_threshold"),
             during_recovery: c.bool("osd_scrub_during_recovery"),
             hours: (c.i64("osd_scrub_begin_hour"), c.i64("osd_scrub_end_hour")),

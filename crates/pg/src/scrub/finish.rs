@@ -4,32 +4,27 @@ use node::Level;
 use types::ObjectStatSum;
 
 use super::Kind;
-use super::keep_copy::damaged_heads;
 use super::pace::Urgency;
 use super::run::Run;
-use super::verdict::Verdict;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::primary::Primary;
-
-/// The most undecided objects that are stored for an operator to decide.
-const UNDECIDED_MAX: usize = 1000;
 
 impl Primary {
     pub(super) fn finish_scrub(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let Some(Run { kind, mut found, .. }) = self.scrub.take_run(pg, env) else { return };
         let (pgid, mode) = (pg.id.pgid, kind.mode());
-        let is_consistent = found.objects.is_empty() && found.bad_snapsets.is_empty();
+        let is_consistent = found.objects.count == 0 && found.bad_snapsets.is_empty();
         let stats = pg.check_stats(env, kind, &found.sum, is_consistent);
         found.shallow += u32::from(stats == StatsCheck::Wrong);
-        if !found.objects.is_empty() {
+        if found.objects.count > 0 {
             let text = format!("{pgid} {mode} {} missing, {} inconsistent objects", found.missing, found.inconsistent);
             env.cluster_log(Level::Error, text);
         }
         pg.log_result(env, kind, found.shallow + found.deep);
         pg.record_result(env, kind, &found);
         let mut repair = kind.repair;
-        if repair && !kind.requested && found.objects.len() > env.cfg.scrub.auto_repair_num_errors {
+        if repair && !kind.requested && found.objects.count > env.cfg.scrub.auto_repair_num_errors {
             // So many errors probably have a common cause, which an operator should find first.
             repair = false;
             let text = format!(
@@ -38,21 +33,24 @@ impl Primary {
             );
             env.cluster_log(Level::Warn, text);
         }
-        let undecided = found.objects.iter().filter(|f| matches!(f.verdict, Verdict::Undecided(_)));
-        self.scrub.undecided = undecided.take(UNDECIDED_MAX).cloned().collect();
-        self.scrub.damaged_heads =
-            damaged_heads(&self.scrub.undecided, if repair && kind.deep { &[] } else { &found.objects });
+        self.scrub.undecided = std::mem::take(&mut found.objects.undecided);
+        self.scrub.damaged_heads = std::mem::take(&mut found.objects.damaged_heads);
+        if repair && kind.deep {
+            // The others are about to be repaired.
+            let last = found.objects.repairs.last().map(|repair| &repair.copies.soid);
+            self.scrub.damaged_heads.retain(|head| Some(head) > last);
+        }
         self.scrub.bad_snapsets = if repair { found.bad_snapsets } else { Default::default() };
-        if repair && !kind.deep && !found.objects.is_empty() {
+        if repair && !kind.deep && found.objects.count > 0 {
             // A shallow scrub does not know enough for a repair, so a deep one follows.
             pg.scrub_request.get_or_insert(Kind { deep: true, urgency: Urgency::Repair, ..kind });
         } else if repair {
-            self.scrub.scrub_again = found.repair_again && kind.requested;
-            let nothing_else = found.objects.is_empty() && found.corrected_snapsets == 0;
+            self.scrub.scrub_again = (found.repair_again || found.objects.postponed > 0) && kind.requested;
+            let nothing_else = found.objects.count == 0 && found.corrected_snapsets == 0;
             if stats == StatsCheck::Corrected && nothing_else && self.scrub.bad_snapsets.is_empty() {
                 env.cluster_log(Level::Info, format!("{pgid} repair: corrected the PG's statistics"));
             }
-            self.repair_findings(pg, env, kind.requested, &found.objects, found.corrected_snapsets);
+            self.repair_findings(pg, env, kind.requested, found.objects, found.corrected_snapsets);
         }
         self.schedule_scrub(pg, env);
         self.share_info(pg, env);

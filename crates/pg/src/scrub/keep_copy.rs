@@ -1,10 +1,8 @@
 //! `keep_copy`: an operator chooses the good copy of an object where there is no evidence.
 
-use std::collections::BTreeSet;
-
 use node::Level;
 use types::errno::{EBUSY, EINVAL, ENOENT, EROFS};
-use types::{HObject, OsdId, PgId, PgShard, ScrubShard, shard_error as se};
+use types::{OsdId, PgId, PgShard, ScrubShard, shard_error as se};
 
 use super::candidate::info_in;
 use super::compare::Finding;
@@ -67,14 +65,6 @@ impl Primary {
         let objects = if count == 1 { "object" } else { "objects" };
         Ok(format!("keeping the copy on osd.{osd} of {count} {objects}; the other copies are being replaced"))
     }
-}
-
-/// The heads of undecided clones that are among the unrepaired objects. Choosing a clone writes its head, and the info of a bad
-/// copy on the primary would then make the good ones look bad.
-pub(super) fn damaged_heads(undecided: &[Finding], unrepaired: &[Finding]) -> BTreeSet<HObject> {
-    let heads: BTreeSet<HObject> = undecided.iter().map(|f| f.soid.head()).collect();
-    let damaged = unrepaired.iter().filter(|f| matches!(f.verdict, Verdict::Replace { .. } | Verdict::Remove { .. }));
-    damaged.filter(|f| heads.contains(&f.soid)).map(|f| f.soid.clone()).collect()
 }
 
 /// The repair that replaces all other copies with that of `osd`; `None` if that copy is unusable.

@@ -22,6 +22,7 @@
 //! - A copy is replaced only by a good one, and never while a client uses the object.
 //! - A scheduled scrub holds a slot of each member. A requested one holds none, so it need not wait for others.
 
+mod bad_objects;
 mod candidate;
 mod chunk;
 mod compare;

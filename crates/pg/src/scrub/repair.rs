@@ -4,15 +4,12 @@
 //! read that fails on our disk. [`Repairs`](super::repairs::Repairs) decides what to repair and when;
 //! [`bad_copies`](crate::bad_copies) tells recovery.
 
-use std::collections::BTreeSet;
-
 use node::Level;
 use types::{EVersion, HObject, OsdId};
 
-use super::compare::Finding;
+use super::bad_objects::BadObjects;
 use super::keep_copy::log_choices;
 use super::repairs::{Check, Repair};
-use super::verdict::Verdict;
 use super::{Kind, Scrub};
 use crate::bad_copies::BadCopies;
 use crate::copy::PgCopy;
@@ -22,6 +19,8 @@ use crate::replicated::Reuse;
 
 /// The number of objects with a bad snapset that are logged.
 const SNAPSETS_LOGGED_MAX: usize = 10;
+/// The same for undecided objects, which take a line for each copy.
+const CHOICES_LOGGED_MAX: usize = 100;
 
 impl Primary {
     /// Starts to repair what a scrub found. `snapsets` is the number of snapsets that it has already corrected.
@@ -30,34 +29,29 @@ impl Primary {
         pg: &mut PgCopy,
         env: &mut Env,
         requested: bool,
-        findings: &[Finding],
+        found: BadObjects,
         snapsets: usize,
     ) {
         let bad_snapsets = self.scrub.bad_snapsets.clone();
-        if findings.is_empty() && snapsets == 0 && bad_snapsets.is_empty() {
+        if found.count == 0 && snapsets == 0 && bad_snapsets.is_empty() {
             return;
         }
-        let found: BTreeSet<&HObject> = findings.iter().map(|f| &f.soid).collect();
-        let other_heads = bad_snapsets.iter().filter(|head| !found.contains(head)).count();
-        let repairs = &mut self.scrub.repairs;
-        repairs.begin(requested, findings.len() + snapsets + other_heads, snapsets);
-        repairs.add(findings.iter().filter_map(|f| Repair::of(f, pg.whoami)));
-        for f in findings {
-            match f.verdict {
-                Verdict::Undecided(why) => {
-                    repairs.failed(why, 1);
-                    // If the snapset is bad on all copies, choosing one of them does not help.
-                    if !bad_snapsets.contains(&f.soid) {
-                        log_choices(pg.id.pgid, env, f);
-                    }
-                }
-                // For example, an object that is larger than allowed.
-                Verdict::Consistent => repairs.failed("the copies are equal", 1),
-                Verdict::Replace { .. } | Verdict::Remove { .. } => (),
-            }
+        let (pgid, repairs) = (pg.id.pgid, &mut self.scrub.repairs);
+        let other_heads = bad_snapsets.len().saturating_sub(found.with_bad_snapset);
+        repairs.begin(requested, found.count + snapsets + other_heads, snapsets);
+        repairs.add(found.repairs);
+        found.unrepairable.iter().for_each(|(why, count)| repairs.failed(why, *count));
+        // If the snapset is bad on all copies, choosing one of them does not help.
+        for f in self.scrub.undecided.iter().filter(|f| !bad_snapsets.contains(&f.soid)).take(CHOICES_LOGGED_MAX) {
+            log_choices(pgid, env, f);
+        }
+        if found.postponed > 0 {
+            env.cluster_log(
+                Level::Warn,
+                format!("{pgid} repair: {} objects are left for the next repair", found.postponed),
+            );
         }
         if !bad_snapsets.is_empty() {
-            let pgid = pg.id.pgid;
             for head in bad_snapsets.iter().take(SNAPSETS_LOGGED_MAX) {
                 let text = format!(
                     "{pgid} {head}: the snapset does not match the clones; to rebuild it from the existing clones: ceph \

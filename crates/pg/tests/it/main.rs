@@ -467,6 +467,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             let sum = &c.pg(primary).expect("a PG").info().stats.stats.sum;
             return Some(sum.num_large_omap_objects.to_string());
         }
+        ["repairs_max", n] => c.cfg.scrub.repairs_max = num(n) as usize,
         ["preemptions", n] => c.cfg.scrub.max_preemptions = num(n) as u64,
         // The numbers of bad copies that were replaced.
         ["repaired"] => return Some(c.repaired()),
@@ -475,6 +476,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["hang", osd, at] => c.hosts.get_mut(&num(osd)).expect("an OSD").hang_at = at.parse().ok(),
         ["end_hanging_read", osd] => c.end_hanging_read(num(osd)),
         ["make_unreadable", osd, name] => c.make_unreadable(num(osd), name),
+        ["make_unreadable", osd, name, "attrs"] => c.make_attrs_unreadable(num(osd), name),
         ["bad_block", osd, name, off] => c.damage_block(num(osd), name, num(off) as u64),
         // Changes the data without a read error.
         ["corrupt", osd, name, text] => {

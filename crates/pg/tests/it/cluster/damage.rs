@@ -74,6 +74,15 @@ impl Cluster {
         }
     }
 
+    /// The same for its attributes, while its OSD is stopped.
+    pub fn make_attrs_unreadable(&mut self, osd: OsdId, name: &str) {
+        for oid in self.named(osd, name) {
+            let host = self.hosts.get_mut(&osd).expect("a host");
+            host.durable.make_attrs_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
+            host.live.make_attrs_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
+        }
+    }
+
     /// The same for one block.
     pub fn damage_block(&mut self, osd: OsdId, name: &str, off: u64) {
         for oid in self.named(osd, name) {
