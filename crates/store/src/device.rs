@@ -25,6 +25,9 @@ use crate::raw::{DeviceError, Segments, disk};
 use crate::superblock::Superblock;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
+/// How often something is read before it counts as damaged.
+pub const READ_TRIES: usize = 3;
+
 /// A file or a disk. All calls block; the store makes the slow ones on its own threads.
 pub trait BlockDevice: Send + Sync + fmt::Debug {
     /// Fills `buf`. Reading beyond the end is an error.
@@ -109,6 +112,8 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     }
     /// Begins to read a range into the page cache, without waiting for it. Only a hint.
     fn start_reading(&self, _off: u64, _n: usize) {}
+    /// Drops what the page cache has read of a range. If the disk has returned wrong data, another read would get the same.
+    fn drop_cached(&self, _off: u64, _len: u64) {}
 }
 
 /// The devices of one store.
@@ -558,6 +563,16 @@ impl BlockDevice for FileDevice {
     fn start_reading(&self, off: u64, n: usize) {
         // SAFETY: the descriptor is open as long as `self` is, and no memory is passed.
         unsafe { libc::posix_fadvise(self.file.as_raw_fd(), off as i64, n as i64, libc::POSIX_FADV_WILLNEED) };
+    }
+
+    fn drop_cached(&self, off: u64, len: u64) {
+        /// The kernel drops only whole folios, which can be this large.
+        const FOLIO_MAX: u64 = 2 << 20;
+        let (start, end) = (off - off % FOLIO_MAX, (off + len.max(1)).next_multiple_of(FOLIO_MAX));
+        // SAFETY: as in `start_reading`.
+        unsafe {
+            libc::posix_fadvise(self.file.as_raw_fd(), start as i64, (end - start) as i64, libc::POSIX_FADV_DONTNEED)
+        };
     }
 }
 

@@ -95,6 +95,9 @@ fn finding(e: &dyn std::error::Error) -> Finding {
 /// As [`fsck`], on any devices.
 pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> {
     let mut found = Vec::new();
+    for device in [&devices.block, &devices.wal, &devices.kv] {
+        device.drop_cached(0, device.len());
+    }
     let devices = scratch::over(devices);
     let mut used = Used::new(superblock.size);
     if let Err(e) = raw::claim(&mut used.alloc, devices.layout.reserved()) {

@@ -191,16 +191,24 @@ impl Shared {
                 Block::Hole => out.resize(start + run.len() * BLOCK as usize, 0),
                 Block::Plain { phys, .. } => {
                     self.read_run(*phys, run.len(), from, out).map_err(|why| (i, why))?;
-                    verify(run, &out[start..]).map_err(|(bad, why)| (i + bad, why))?;
+                    let verified =
+                        verify(run, &out[start..]).inspect_err(|_| self.drop_cached(&[(*phys, run.len() as u64)]));
+                    verified.map_err(|(bad, why)| (i + bad, why))?;
                 }
                 Block::Packed(extent, first) => {
                     let read = || self.read_extent(extent, from);
-                    self.read_part(extent, *first, run.len(), from, read, out).map_err(|why| (i, why))?;
+                    let part = self.read_part(extent, *first, run.len(), from, read, out);
+                    part.inspect_err(|_| self.drop_cached(&extent.runs)).map_err(|why| (i, why))?;
                 }
             }
             i += run.len();
         }
         Ok(())
+    }
+
+    /// Makes the next attempt to read these blocks go to the disk.
+    pub fn drop_cached(&self, runs: &[(Phys, u64)]) {
+        runs.iter().for_each(|(first, n)| self.devices.block.drop_cached(first * BLOCK, n * BLOCK));
     }
 
     /// Appends `blocks` blocks of a compressed extent from block `first` on. `read` reads what is stored.

@@ -87,6 +87,10 @@ impl BlockDevice for Scratch {
         Ok(())
     }
 
+    fn drop_cached(&self, off: u64, len: u64) {
+        self.below.drop_cached(off, len);
+    }
+
     fn sync(&self) -> io::Result<()> {
         Ok(())
     }

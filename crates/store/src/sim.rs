@@ -116,6 +116,8 @@ struct Inner {
     ignores_syncs: bool,
     /// Pages that cannot be read until they are overwritten.
     unreadable: SortedSet<u64>,
+    /// Pages of which the page cache has wrong contents.
+    misread: BTreeSet<u64>,
     /// Pages that share their space with a snapshot.
     shared: BTreeSet<u64>,
     /// This many further reads fail.
@@ -267,6 +269,17 @@ impl SimDevice {
         locked(&self.inner).unreadable.insert(page);
     }
 
+    /// The disk has returned wrong contents for all its pages. Reads get those until the page cache drops them.
+    pub fn misread_everything(&self) {
+        let inner = &mut *locked(&self.inner);
+        inner.misread = inner.now.pages.keys().copied().collect();
+    }
+
+    /// The same for one page.
+    pub fn misread(&self, page: u64) {
+        locked(&self.inner).misread.insert(page);
+    }
+
     /// How many reads have met an unreadable page.
     pub fn failed_reads(&self) -> u64 {
         locked(&self.inner).failed_reads
@@ -335,7 +348,16 @@ impl BlockDevice for SimDevice {
         }
         inner.waits += u64::from(!inner.is_cached(off, buf.len()));
         inner.cache(off, buf.len());
-        inner.now.read(off, buf)
+        inner.now.read(off, buf)?;
+        for (_, _, from, n) in pieces(off, buf.len()).filter(|(page, ..)| inner.misread.contains(page)) {
+            buf[from..from + n].fill(0xbd);
+        }
+        Ok(())
+    }
+
+    fn drop_cached(&self, off: u64, len: u64) {
+        let pages = off / PAGE as u64..(off + len).div_ceil(PAGE as u64);
+        locked(&self.inner).misread.retain(|page| !pages.contains(page));
     }
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
@@ -346,7 +368,7 @@ impl BlockDevice for SimDevice {
         };
         let mut inner = locked(&self.inner);
         inner.cache(off, data.len());
-        let Inner { now, unsynced, unreadable, shared, .. } = &mut *inner;
+        let Inner { now, unsynced, unreadable, misread, shared, .. } = &mut *inner;
         if let Some(space) = &self.space {
             let is_new = |page: &u64| !now.pages.contains_key(page) || shared.contains(page);
             let new = pieces(off, data.len()).filter(|(page, ..)| is_new(page)).count();
@@ -354,6 +376,7 @@ impl BlockDevice for SimDevice {
         }
         for (page, at, from, n) in pieces(off, data.len()) {
             unreadable.remove(&page);
+            misread.remove(&page);
             shared.remove(&page);
             let p = now.pages.entry(page).or_insert_with(|| ZEROS.clone());
             if p[at..at + n] != data[from..from + n] {

@@ -339,6 +339,10 @@ impl BlockDevice for WaitForSpace {
     fn start_reading(&self, off: u64, n: usize) {
         self.below.start_reading(off, n);
     }
+
+    fn drop_cached(&self, off: u64, len: u64) {
+        self.below.drop_cached(off, len);
+    }
 }
 
 /// The file system of a folder.

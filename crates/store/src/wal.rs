@@ -31,7 +31,7 @@ use denc::{DecodeError, Decoder};
 
 use crate::aligned::AlignedBuf;
 use crate::crc::crc32c_of;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, READ_TRIES};
 use crate::kv::Mark;
 use crate::onode::BLOCK;
 use crate::record::Record;
@@ -192,7 +192,11 @@ impl Wal {
             let round_end = (self.head / self.file.ring + 1) * self.file.ring;
             let mut found = self.read_batch(self.head, expected)?.map(|b| (self.head, b));
             if found.is_none() && !self.head.is_multiple_of(self.file.ring) {
-                found = self.read_batch(round_end, expected)?.map(|b| (round_end, b));
+                found = match self.read_batch(round_end, expected) {
+                    // What is there is almost always outdated. If not, later batches show it.
+                    Err(_) if self.read_header(round_end).is_err() => None,
+                    batch => batch?.map(|b| (round_end, b)),
+                };
             }
             let Some((pos, (header, body))) = found else { break };
             let mut d = Decoder::new(body);
@@ -239,8 +243,25 @@ impl Wal {
         (fits && header.count > 0).then_some(header)
     }
 
-    /// The batch at `pos` if it is intact and starts with transaction `first`.
+    /// The batch at `pos` if it is intact and starts with transaction `first`. Without it the log ends, so one wrong read
+    /// must not decide that.
     fn read_batch(&self, pos: u64, first: u64) -> Result<Option<(Header, Bytes)>, WalError> {
+        let mut found = self.read_batch_once(pos, first);
+        for _ in 1..READ_TRIES {
+            if matches!(found, Ok(Some(_))) {
+                break;
+            }
+            let at = pos % self.file.ring;
+            self.file.device.drop_cached(at, HEADER as u64);
+            if let Ok(Some((header, _))) = self.read_header(pos) {
+                self.file.device.drop_cached(at, HEADER as u64 + u64::from(header.body_len));
+            }
+            found = self.read_batch_once(pos, first);
+        }
+        found
+    }
+
+    fn read_batch_once(&self, pos: u64, first: u64) -> Result<Option<(Header, Bytes)>, WalError> {
         match self.read_header(pos)? {
             Some((header, raw)) if header.first_txn == first => {
                 Ok(self.read_body(pos, &header, raw)?.map(|body| (header, body)))

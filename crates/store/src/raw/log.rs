@@ -47,6 +47,12 @@ impl BlockDevice for LogDevice {
         Ok(())
     }
 
+    fn drop_cached(&self, off: u64, len: u64) {
+        if let Ok(at) = self.place(off, len as usize) {
+            self.below.drop_cached(at, len);
+        }
+    }
+
     fn sync(&self) -> io::Result<()> {
         if self.needs_sync.swap(false, Ordering::Relaxed) { self.below.sync() } else { Ok(()) }
     }

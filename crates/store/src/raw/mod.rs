@@ -263,8 +263,23 @@ fn linked(dir: &Path) -> Vec<(Role, PathBuf)> {
     let links = Role::ALL.map(|role| (role, dir.join(role.link())));
     let is_there = |(_, link): &(Role, PathBuf)| fs::symlink_metadata(link).is_ok();
     // Messages name the device.
-    let target = |(role, link): (Role, PathBuf)| (role, fs::read_link(&link).unwrap_or(link));
+    let target = |(role, link): (Role, PathBuf)| (role, target_of(dir, link));
     links.into_iter().filter(is_there).map(target).collect()
+}
+
+fn target_of(dir: &Path, link: PathBuf) -> PathBuf {
+    fs::read_link(&link).map_or(link, |target| dir.join(target))
+}
+
+/// Refuses a path that is about to be replaced by a link, which would then lead to itself.
+fn check_is_no_own_link(dir: &Path, path: &Path) -> io::Result<()> {
+    use std::os::unix::fs::MetadataExt;
+    let identity = |path: &Path| fs::symlink_metadata(path).ok().map(|meta| (meta.dev(), meta.ino()));
+    if identity(path).is_some() && Role::ALL.iter().any(|role| identity(&dir.join(role.link())) == identity(path)) {
+        let text = format!("{} is where the link to a device will be: name the device itself", path.display());
+        return Err(io::Error::new(ErrorKind::InvalidInput, text));
+    }
+    Ok(())
 }
 
 fn open_linked(dir: &Path, access: Access) -> Result<Disks, OpenError> {
@@ -274,8 +289,7 @@ fn open_linked(dir: &Path, access: Access) -> Result<Disks, OpenError> {
 
 /// The superblock of the device that is linked in a folder, which may be in use.
 pub fn read_superblock(dir: &Path) -> Result<Superblock, SuperblockError> {
-    let link = dir.join(Role::Block.link());
-    let path = fs::read_link(&link).unwrap_or(link);
+    let path = target_of(dir, dir.join(Role::Block.link()));
     let device = FileDevice::read_only(&path, disk::open_for_reading(&path)?)?;
     let disks = Disks(vec![(Role::Block, path.display().to_string(), Arc::new(device))]);
     disks.label(Role::Block, None).map(|label| label.superblock)
@@ -315,6 +329,9 @@ pub fn grow(dir: &Path) -> Result<u64, OpenError> {
 
 /// Creates a store on these devices, and links to them in `dir`, which must be locked.
 pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String, String>) -> Result<(), OpenError> {
+    for (_, path) in paths.all() {
+        check_is_no_own_link(dir, path)?;
+    }
     let disks = Disks::open(paths.all(), Access::Write)?;
     // The superblock of the main device is written last. If that device is only missing, the others hold data.
     let main = linked(dir).into_iter().find(|(role, _)| *role == Role::Block);

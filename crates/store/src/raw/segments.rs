@@ -423,6 +423,13 @@ impl BlockDevice for Segments {
         });
     }
 
+    fn drop_cached(&self, off: u64, len: u64) {
+        let _ = self.parts(off, len as usize, |place, part| {
+            place.into_iter().for_each(|(device, at)| device.drop_cached(at, part.len() as u64));
+            Ok(())
+        });
+    }
+
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         let end = off + data.len() as u64;
         self.provide(off / BLOCK..end.div_ceil(BLOCK))?;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{Result, Stage, SubmitError};
 use crate::alloc::{Phys, Run};
 use crate::crc::crc32c;
+use crate::device::READ_TRIES;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, INLINE_SIZE, Onode};
 use crate::pack::Packed;
 use crate::read::{Source, copy_piece};
@@ -15,9 +16,6 @@ use crate::space::Counts;
 
 /// The maximum size of a transaction's data that goes through the log.
 const LOGGED_MAX: usize = 1 << 20;
-
-/// How often a block is read before it counts as unreadable.
-pub(super) const READ_TRIES: usize = 3;
 
 /// The previous contents of a block that is partly overwritten. If they cannot be read, the new block is stored with a
 /// wrong checksum, so that reads fail until all of it is overwritten. A bad sector must not stop the PG from writing to

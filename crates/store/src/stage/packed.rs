@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::data::{OldBlock, READ_TRIES};
+use super::data::OldBlock;
 use super::{Result, Stage};
+use crate::device::READ_TRIES;
 use crate::extent::Extent;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
 use crate::pack::{Packed, PackedExtent};
@@ -92,7 +93,8 @@ impl Stage<'_> {
         if self.unpacked.as_ref().is_none_or(|(known, _)| known.place() != extent.place()) {
             let mut read = || {
                 let mut data = Vec::new();
-                self.stored(extent).and_then(|stored| extent.unpack(&stored, &mut data)).ok().map(|()| data)
+                let unpacked = self.stored(extent).and_then(|stored| extent.unpack(&stored, &mut data));
+                unpacked.inspect_err(|_| self.shared.drop_cached(&extent.runs)).ok().map(|()| data)
             };
             let data = (0..READ_TRIES).find_map(|_| read());
             self.unpacked = Some((extent.clone(), data));

@@ -6,11 +6,9 @@ use std::ops::Range;
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 
 use crate::crc::crc32c;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, READ_TRIES};
 
 pub const CELL: u64 = 64 << 10;
-/// How often something is read before it counts as damaged.
-const READ_TRIES: usize = 3;
 
 /// Bytes that begin at a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +55,7 @@ impl Blob {
                 Ok(_) => why = "does not match its checksum".to_owned(),
                 Err(e) => why = format!("cannot be read: {e}"),
             }
+            device.drop_cached(u64::from(self.cell) * CELL + part.start, part.end - part.start);
         }
         Err(why)
     }

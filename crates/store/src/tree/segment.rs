@@ -233,6 +233,20 @@ impl Segment {
         found.map_err(|why| KvError::Damaged(format!(" (a part of the segment at cell {} {why})", self.blob.cell)))
     }
 
+    /// All its bytes, verified.
+    pub fn read_all(self: &Arc<Self>, storage: &Storage) -> Result<Vec<u8>, KvError> {
+        let Description { bytes, tail_crc, .. } = self.described;
+        self.blob.start_reading(storage.device(), 0..self.blob.len);
+        let blocks: Vec<StoredBlock> =
+            self.with_index(storage, Wait::Yes, |index| (0..).map_while(|n| index.block(n)).collect())?;
+        let mut all = Vec::with_capacity(self.blob.len as usize);
+        for block in blocks {
+            all.extend(self.read(storage, block.place, block.crc, Wait::Yes)?);
+        }
+        all.extend(self.read(storage, bytes..self.blob.len as u32, tail_crc, Wait::Yes)?);
+        Ok(all)
+    }
+
     fn with_index<T>(
         self: &Arc<Self>,
         storage: &Storage,

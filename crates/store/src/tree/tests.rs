@@ -311,6 +311,31 @@ fn a_store_with_a_damaged_map_of_used_blocks_opens_without_space_for_a_new_one()
     assert_eq!(open().read(coll, &oid, 0, 4).unwrap().unwrap(), "data");
 }
 
+#[test]
+fn tidying_does_not_copy_what_the_disk_has_returned_wrongly() {
+    let (disk, mut rng, mut model, mut used) = (SimDisk::new(), Rng(1), Model::new(), Bitmap::default());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    for number in 0..200 {
+        base.apply(&changes(&mut rng, &mut model, &mut used, number), Mark::first()).unwrap();
+    }
+    base.set_usage(&used, &base.usage().unwrap().unwrap().1).unwrap();
+    let mut removals = Overlay::default();
+    for ((table, key), _) in model.extract_if(.., |_, _| rng.below(10) > 0) {
+        removals.set(table, &key, None);
+    }
+    base.apply(&removals, Mark::first()).unwrap();
+    let before = disk.kv.len();
+    loop {
+        disk.kv.misread_everything();
+        if !base.tidy(Some(0)).unwrap() {
+            break;
+        }
+    }
+    assert!(disk.kv.len() < before / 2, "{} of {before} bytes are left", disk.kv.len());
+    let mut base = TreeBase::open(disk.crash(CrashLoss::None, &mut |_| 0).kv, 10_000).unwrap();
+    assert!(base.check().unwrap() && rows(&base) == model && base.usage().unwrap().unwrap().0 == used);
+}
+
 /// Every second word of so many pages.
 fn fragmented(pages: u64) -> Bitmap {
     let mut used = Bitmap::default();

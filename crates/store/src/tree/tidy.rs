@@ -11,7 +11,7 @@ use super::cells::Blob;
 use super::dropped::Dropped;
 use super::segment::{SEGMENT_BYTES, Segment};
 use super::version::Version;
-use super::{Writer, unreadable, unwritable};
+use super::{Writer, unwritable};
 use crate::kv::{KvError, Table};
 
 /// What a step merges or moves, like a checkpoint of this size. Real ones wait for it.
@@ -88,16 +88,19 @@ impl Writer {
         Ok(moved > 0)
     }
 
-    /// Its checksums stay as they are, so damage is still found.
+    /// It is verified first: the original is about to be freed, and the disk may have returned wrong data only this time.
     fn move_blob(&mut self, version: &mut Version, from: Blob) -> Result<(), KvError> {
-        let to = self.write(&from.read(self.storage.device(), 0..from.len).map_err(unreadable)?)?;
         let mut slices = version.runs.iter_mut().flat_map(|run| &mut run.slices);
         match slices.find(|slice| slice.segment.blob == from) {
             Some(slice) => {
+                let to = self.write(&slice.segment.read_all(&self.storage)?)?;
                 let copy = Arc::new(Segment::new(to, slice.segment.described.clone()));
                 self.retired.push(std::mem::replace(&mut slice.segment, copy));
             }
             None => {
+                // A damaged image stays so, and the blocks in use are counted when it is needed.
+                let image = version.usage.read_image(self.storage.device(), from);
+                let to = self.write(&image.unwrap_or_else(|| vec![0; from.len as usize]))?;
                 version.usage.move_image(from, to);
                 self.free.push(from);
             }

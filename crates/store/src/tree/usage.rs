@@ -120,6 +120,12 @@ impl Usage {
         self.parts.values().filter_map(Part::blob)
     }
 
+    /// The bytes of an image; `None` if it is damaged.
+    pub fn read_image(&self, device: &dyn BlockDevice, blob: Blob) -> Option<Vec<u8>> {
+        let (_, crc) = self.parts.values().filter_map(|part| part.image).find(|(image, _)| *image == blob)?;
+        blob.read_verified(device, 0..blob.len, crc).ok()
+    }
+
     /// An image was copied to another place.
     pub fn move_image(&mut self, from: Blob, to: Blob) {
         let images = self.parts.values_mut().filter_map(|part| part.image.as_mut());

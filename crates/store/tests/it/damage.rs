@@ -58,6 +58,40 @@ fn a_damaged_last_batch_is_a_torn_tail() {
 }
 
 #[test]
+fn a_last_batch_that_was_read_wrongly_once_is_not_lost() {
+    // Its header is in the first of these pages, or in the one before.
+    for offset in [-1, 0, 1] {
+        let disk = disk_with(3);
+        disk.wal.misread((find(&*disk.wal, &[3; 4096]) / 4096).strict_add_signed(offset));
+        assert!(open(&disk).unwrap().stat(COLL, &object(2)).unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_block_that_was_read_wrongly_once_is_neither_made_bad_by_a_write_nor_reported() {
+    let disk = disk_with(1);
+    open(&disk).unwrap().close().unwrap();
+    disk.block.misread_everything();
+    assert!(fsck_devices(&disk.devices(), &superblock()).is_empty());
+    let store = open(&disk).unwrap();
+    disk.block.misread_everything();
+    assert_eq!(&store.read(COLL, &object(0), 0, 1).unwrap().unwrap()[..], [1]);
+    disk.block.misread_everything();
+    let ops = vec![TxOp::Write { coll: COLL, oid: object(0), off: 100, data: Bytes::from_static(b"new"), fadvise: 0 }];
+    store.submit(10, &Transaction { ops }).unwrap();
+    store.commit_step().unwrap();
+    assert_eq!(&store.read(COLL, &object(0), 99, 5).unwrap().unwrap()[..], b"\x01new\x01");
+}
+
+#[test]
+fn a_bad_sector_in_an_outdated_beginning_of_the_log_keeps_no_store_closed() {
+    let disk = disk_with(3);
+    open(&disk).unwrap().close().unwrap();
+    disk.wal.make_page_unreadable(0);
+    assert!(open(&disk).unwrap().stat(COLL, &object(2)).unwrap().is_some());
+}
+
+#[test]
 fn a_bad_sector_in_the_log_behind_its_last_batch_keeps_no_store_closed() {
     let disk = disk_with(3);
     let behind = find(&*disk.wal, &[3; 4096]) / 4096 + 2;

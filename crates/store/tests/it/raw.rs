@@ -350,3 +350,15 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
         assert_eq!(findings(&disk), []);
     }
 }
+
+#[test]
+fn a_link_to_a_device_may_be_relative_and_is_never_replaced_by_one_to_itself() {
+    let lab = Lab::new("links");
+    let link = lab.store("osd.1").join("block");
+    fs::remove_file(&link).unwrap();
+    std::os::unix::fs::symlink("../osd.1.disk", &link).unwrap();
+    Store::open(&lab.path("osd.1"), options(), |_| {}).unwrap().close().unwrap();
+    store::wipe(&lab.path("osd.1.disk")).unwrap();
+    assert!(lab.mkfs("osd.1", &on(link.clone())).unwrap_err().contains("name the device itself"));
+    assert!(link.exists());
+}
