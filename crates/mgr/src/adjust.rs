@@ -1,15 +1,17 @@
 //! Changes `pg_num` and `pgp_num` step by step until they reach their targets (Ceph: `DaemonServer::adjust_pgs`).
 //!
-//! PGs are split in large steps, limited by `mon_osd_max_creating_pgs`, but merged one at a time: `pg_num_pending`
-//! decreases, the two PGs stop I/O, and only then `pg_num` decreases. `pgp_num`, which moves data, changes slowly
-//! enough to keep the misplaced share of objects below `target_max_misplaced_ratio`.
+//! PGs are split in large steps, limited by `mon_osd_max_creating_pgs` and by the length of their logs, but merged one at a
+//! time: `pg_num_pending` decreases, the two PGs stop I/O, and only then `pg_num` decreases. `pgp_num`, which moves data,
+//! changes slowly enough to keep the misplaced share of objects below `target_max_misplaced_ratio`.
 //!
 //! Ceph makes a step every two seconds. We make the next one when the statistics show that each PG of the pool is where
 //! the map places it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use osdmap::OsdMap;
 use types::flags::pg_state;
-use types::{PgId, PgPool, PoolId, pool};
+use types::{OsdId, PgId, PgPool, PoolId, pool};
 
 use crate::stats::PgMap;
 
@@ -36,6 +38,9 @@ pub enum Step {
 }
 
 const ACTIVE_CLEAN: u64 = pg_state::ACTIVE | pg_state::CLEAN;
+/// How many log entries the PGs of a pool may have that one OSD splits at once. It stores those of the new PGs again, and
+/// all its clients wait meanwhile.
+const SPLIT_ENTRIES_MAX: i64 = 50_000;
 
 /// Of the whole cluster.
 struct Health {
@@ -83,16 +88,16 @@ pub fn steps(pgs: &PgMap, map: &OsdMap, limits: Limits) -> Vec<Step> {
     steps
 }
 
-/// Returns whether a merge starts: `pgp_num` must not change at the same time.
+/// Returns whether `pgp_num` has to wait: a merge starts, or data would move that is still to be split, and then move again.
 fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, may_create: &mut u32, steps: &mut Vec<Step>) -> bool {
     if p.pg_num_target > p.pg_num {
         let has_peered = |s: &types::PgStat| s.state & (pg_state::ACTIVE | pg_state::PEERED) != 0;
         if (0..p.pg_num).all(|seed| pgs.pgs.get(&PgId::new(id, seed)).is_some_and(has_peered)) {
-            let add = (*may_create).min(p.pg_num_target - p.pg_num);
+            let add = splittable(pgs, id, p.pg_num, (*may_create).min(p.pg_num_target - p.pg_num));
             *may_create -= add;
             steps.push(Step::PgNum(id, p.pg_num + add));
         }
-        return false;
+        return true;
     }
     let source = PgId::new(id, p.pg_num - 1);
     let Some(target) = source.parent() else { return false };
@@ -110,6 +115,21 @@ fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, may_create: &m
     }
     steps.push(Step::PgNum(id, p.pg_num - 1));
     true
+}
+
+/// How many of the `wanted` new PGs stay within [`SPLIT_ENTRIES_MAX`]; at least one.
+fn splittable(pgs: &PgMap, id: PoolId, pg_num: u32, wanted: u32) -> u32 {
+    let (mut parents, mut entries) = (BTreeSet::new(), BTreeMap::<OsdId, i64>::new());
+    let fits = |seed: &u32| {
+        let parent = PgId::new(id, *seed).ancestor(pg_num);
+        let Some(stat) = pgs.pgs.get(&parent).filter(|_| parents.insert(parent)) else { return true };
+        stat.acting.iter().all(|osd| {
+            let sum = entries.entry(*osd).or_default();
+            *sum = sum.saturating_add(stat.log_size);
+            *sum <= SPLIT_ENTRIES_MAX
+        })
+    };
+    ((pg_num..pg_num + wanted).take_while(fits).count() as u32).max(1)
 }
 
 /// Whether a PG's statistics are from the interval of this map.
@@ -195,6 +215,23 @@ mod tests {
         assert_eq!(steps(&pgs(7, ACTIVE_CLEAN), &m, LIMITS), []);
         let creating = PgPool { flags: pool::flag::CREATING, ..pool(8, 8, 32) };
         assert_eq!(steps(&pgs(8, ACTIVE_CLEAN), &map(creating), LIMITS), []);
+    }
+
+    #[test]
+    fn an_osd_splits_only_a_few_long_logs_at_once_and_no_data_moves_until_all_are_split() {
+        let next = |pg_num, log_size, osds| {
+            let mut pgs = PgMap::default();
+            for seed in 0..pg_num {
+                let stat =
+                    PgStat { state: ACTIVE_CLEAN, log_size, acting: vec![seed as OsdId % osds], ..PgStat::default() };
+                pgs.pgs.insert(PgId::new(1, seed), stat);
+            }
+            steps(&pgs, &map(pool(pg_num, 1, 128)), Limits { aggressive: true, ..LIMITS })
+        };
+        assert_eq!(next(32, 10_000, 1), [Step::PgNum(1, 37)]);
+        assert_eq!(next(32, 10_000, 4), [Step::PgNum(1, 52)]);
+        assert_eq!(next(32, 1_000_000, 1), [Step::PgNum(1, 33)]);
+        assert_eq!(next(4, 10_000, 1), [Step::PgNum(1, 128)], "a log counts once");
     }
 
     #[test]
