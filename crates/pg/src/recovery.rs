@@ -65,7 +65,7 @@ pub(crate) struct Recovery {
     /// The slots for the objects that are being prefetched. If they were given back, less urgent PGs would get them.
     kept_slots: u32,
     /// For each member, the version before which all that it lacks was unfound. The search for the next object begins there.
-    unfound_up_to: SortedMap<OsdId, EVersion>,
+    pub unfound_up_to: SortedMap<OsdId, EVersion>,
     /// The OSD has been asked for slots since it last gave some.
     pub queued: bool,
     /// The cluster log says that objects are lost.

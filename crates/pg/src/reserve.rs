@@ -177,6 +177,7 @@ impl Primary {
 
     /// Something changed: continues if recovery was paused because of unfound objects.
     pub(crate) fn resume(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        self.recovery.unfound_up_to.clear();
         let stopped = |p: &Pause| p.why == Halt::Unfound;
         match self.stage() {
             Some(Stage::NotRecovering(p) | Stage::NotBackfilling(p)) if stopped(p) => self.begin_recovery(pg, env),

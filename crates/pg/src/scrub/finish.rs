@@ -23,7 +23,7 @@ impl Primary {
         }
         pg.log_result(env, kind, found.shallow + found.deep);
         pg.record_result(env, kind, &found);
-        let mut repair = kind.repair;
+        let (mut repair, bad_before) = (kind.repair, self.scrub.too_many.take());
         if repair && !kind.requested && found.objects.count > env.cfg.scrub.auto_repair_num_errors {
             // So many errors probably have a common cause, which an operator should find first.
             repair = false;
@@ -45,7 +45,9 @@ impl Primary {
             // A shallow scrub does not know enough for a repair, so a deep one follows.
             pg.scrub_request.get_or_insert(Kind { deep: true, urgency: Urgency::Repair, ..kind });
         } else if repair {
-            self.scrub.scrub_again = (found.repair_again || found.objects.postponed > 0) && kind.requested;
+            let has_fallen = bad_before.is_none_or(|before| found.objects.count < before);
+            self.scrub.too_many = (found.objects.postponed > 0 && has_fallen).then_some(found.objects.count);
+            self.scrub.scrub_again = (found.repair_again || self.scrub.too_many.is_some()) && kind.requested;
             let nothing_else = found.objects.count == 0 && found.corrected_snapsets == 0;
             if stats == StatsCheck::Corrected && nothing_else && self.scrub.bad_snapsets.is_empty() {
                 env.cluster_log(Level::Info, format!("{pgid} repair: corrected the PG's statistics"));

@@ -136,6 +136,9 @@ pub(crate) struct Scrub {
     repair_failed: bool,
     /// Another repair must follow the current one.
     scrub_again: bool,
+    /// The number of bad objects, if they are too many for the current repair. Another one then follows even if some
+    /// fail, as long as their number falls.
+    too_many: Option<usize>,
 }
 
 impl Scrub {

@@ -38,7 +38,7 @@ impl Primary {
         }
         let (pgid, repairs) = (pg.id.pgid, &mut self.scrub.repairs);
         let other_heads = bad_snapsets.len().saturating_sub(found.with_bad_snapset);
-        repairs.begin(requested, found.count + snapsets + other_heads, snapsets);
+        repairs.begin(requested, found.count - found.postponed + snapsets + other_heads, snapsets);
         repairs.add(found.repairs);
         found.unrepairable.iter().for_each(|(why, count)| repairs.failed(why, *count));
         // If the snapset is bad on all copies, choosing one of them does not help.
@@ -257,7 +257,7 @@ impl Primary {
     fn finish_repairs(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let Some(summary) = self.scrub.repairs.finish() else { return };
         self.scrub.repair_failed = summary.requested && !summary.is_complete;
-        if std::mem::take(&mut self.scrub.scrub_again) && summary.is_complete {
+        if std::mem::take(&mut self.scrub.scrub_again) && (summary.is_complete || self.scrub.too_many.is_some()) {
             pg.scrub_request.get_or_insert(Kind::REPAIR);
             self.scrub.next_check = Some(env.now.mono);
         }
