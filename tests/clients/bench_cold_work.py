@@ -5,8 +5,10 @@
 
 The OSD is that of bench_cold.py, with large omaps and an image with snapshots as well. Beside each kind of work, one client
 asks for the size of an object that is in memory, every 10 ms. Each run begins with a copy of the same cluster.
+A second OSD, whose disk is not slowed down, only receives what is recovered.
 """
 import argparse
+import json
 import multiprocessing
 import os
 import random
@@ -27,6 +29,8 @@ CLIENTS = 8
 # Each snapshot is followed by one write to each object of the image.
 IMAGE_OBJECTS, SNAPSHOTS = 8192, 12
 OBJECT_KIB = 4096
+# Until the manager has new statistics.
+STATISTICS_SECONDS = 6
 
 
 def write_image(cluster: Cluster, *args: str) -> float:
@@ -43,8 +47,13 @@ def fill_more(cluster: Cluster) -> None:
     cluster.ceph('osd', 'set', 'nosnaptrim')
     for pool in 'snaps', 'omaps':
         cluster.pool(pool, pgs=32, size=1, min_size=1, app='rbd')
-    for pool in POOL, 'other', 'snaps', 'omaps':
+    cluster.ceph('osd', 'crush', 'rm-device-class', 'osd.0')
+    cluster.ceph('osd', 'crush', 'set-device-class', 'cold', 'osd.0')
+    cluster.ceph('osd', 'crush', 'rule', 'create-replicated', 'cold', 'default', 'osd', 'cold')
+    for pool in cluster.json('osd', 'pool', 'ls'):
+        cluster.ceph('osd', 'pool', 'set', pool, 'crush_rule', 'cold')
         cluster.ceph('osd', 'pool', 'set', pool, 'pg_autoscale_mode', 'off')
+    cluster.spirula('add-osd')
     cluster.run('rbd', 'create', '--size', f'{IMAGE_OBJECTS * OBJECT_KIB}K', '--image-feature', 'layering', 'snaps/image')
     for n in range(SNAPSHOTS):
         write_image(cluster, f'--rw=write:{OBJECT_KIB - 4}k', f'--offset={256 * (SNAPSHOTS - n)}k',
@@ -75,23 +84,53 @@ def read_omaps(cluster: Cluster, seconds: int, keys: int) -> float:
         return sum(threads.map(read, [time.time() + seconds] * CLIENTS))
 
 
-def objects_in(cluster: Cluster, pool: str) -> int:
-    return sum(pg['stat_sum']['num_objects'] for pg in cluster.json('pg', 'ls-by-pool', pool)['pg_stats'])
+def sum_of(cluster: Cluster, pool: str, figure: str) -> int:
+    return sum(pg['stat_sum'][figure] for pg in cluster.json('pg', 'ls-by-pool', pool)['pg_stats'])
 
 
 def trim(cluster: Cluster, seconds: int) -> float:
-    before = objects_in(cluster, 'snaps')
+    before = sum_of(cluster, 'snaps', 'num_objects')
     cluster.ceph('osd', 'unset', 'nosnaptrim')
     time.sleep(seconds)
     cluster.ceph('osd', 'set', 'nosnaptrim')
-    # Until the manager has the new statistics.
-    time.sleep(6)
-    return before - objects_in(cluster, 'snaps')
+    time.sleep(STATISTICS_SECONDS)
+    return before - sum_of(cluster, 'snaps', 'num_objects')
 
 
 def scrub(cluster: Cluster, seconds: int) -> None:
     cluster.ceph('osd', 'pool', 'deep-scrub', 'snaps')
     time.sleep(seconds)
+
+
+def recover(cluster: Cluster, seconds: int, pool: str) -> float:
+    """Begins to copy the pool to the second OSD."""
+    cluster.ceph('osd', 'pool', 'set', pool, 'size', 2)
+    cluster.ceph('osd', 'pool', 'set', pool, 'crush_rule', 'replicated_rule')
+    time.sleep(seconds)
+    cluster.ceph('osd', 'set', 'norecover')
+    time.sleep(STATISTICS_SECONDS)
+    recovered = sum_of(cluster, pool, 'num_objects_recovered')
+    cluster.ceph('osd', 'pool', 'set', pool, 'crush_rule', 'cold')
+    cluster.ceph('osd', 'pool', 'set', pool, 'size', 1, '--yes-i-really-mean-it')
+    cluster.ceph('osd', 'unset', 'norecover')
+    return recovered
+
+
+def roll_back(cluster: Cluster, seconds: int) -> float:
+    """Rolls the objects of the image back to its first snapshot, as `rbd snap rollback` does."""
+    image = json.loads(cluster.run('rbd', 'info', '--format=json', 'snaps/image').text)
+    names = (f"{image['block_name_prefix']}.{n:016x}" for n in range(IMAGE_OBJECTS))
+    snaps = [snap['id'] for snap in json.loads(cluster.run('rbd', 'snap', 'ls', '--format=json', 'snaps/image').text)]
+    until = time.time() + seconds
+    with rados.Rados(conffile=cluster.conf) as client, client.open_ioctx('snaps') as pool:
+        def one(name: str) -> bool:
+            if in_time := time.time() < until:
+                pool.rollback_self_managed_snap(name, snaps[0])
+            return in_time
+
+        pool.set_self_managed_snap_write(snaps)
+        with ThreadPoolExecutor(CLIENTS) as threads:
+            return sum(threads.map(one, names))
 
 
 def delete(cluster: Cluster, seconds: int) -> None:
@@ -108,6 +147,10 @@ WORK: dict[str, Callable[[Cluster, int], float | None]] = {
         lambda cluster, seconds: write_image(cluster, '--rw=randwrite', f'--runtime={seconds}', '--time_based'),
     'trimming of clones': trim,
     'a deep scrub': scrub,
+    'recovery of small objects': lambda cluster, seconds: recover(cluster, seconds, POOL),
+    'recovery of an image with snapshots': lambda cluster, seconds: recover(cluster, seconds, 'snaps'),
+    'recovery of omaps': lambda cluster, seconds: recover(cluster, seconds, 'omaps'),
+    'rollbacks': roll_back,
     'deleting a pool': delete,
 }
 
