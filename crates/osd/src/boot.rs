@@ -170,7 +170,7 @@ impl Osd {
     /// After being marked down although it runs, the OSD boots again only when enough peers answer its pings. Otherwise
     /// it is the one that is cut off, and would be marked down again (Ceph: `OSD::start_waiting_for_healthy`).
     pub(crate) fn boot_if_healthy(&mut self, cx: &mut Cx) {
-        if self.state != State::WaitingForHealthy {
+        if self.state != State::WaitingForHealthy || self.disk_latency.hangs {
             return;
         }
         if let Err((healthy, all)) = self.heartbeats.healthy(cx.now)

@@ -1,13 +1,15 @@
 //! How long the disk takes to make writes durable and to read: for `ceph osd perf`, and for a warning when it is slow.
 //!
 //! One write and one read at a time are measured from submission to completion. One that does not complete counts with
-//! its age, so that a hanging disk is noticed, too.
+//! its age, so that a hanging disk is noticed, too. After `osd_op_thread_timeout` the OSD then answers no pings, as in Ceph:
+//! its peers report it, and serve its PGs until the disk is back.
 
 use std::time::Duration;
 
 use node::{Level, Now, Token};
 
 use crate::Osd;
+use crate::context::Cx;
 
 /// Averages are over this period.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -69,6 +71,8 @@ pub(crate) struct DiskLatency {
     window_ends: Duration,
     ticked_at: Duration,
     warned_at: Option<Duration>,
+    /// The OSD answers no pings, and does not boot.
+    pub hangs: bool,
 }
 
 impl DiskLatency {
@@ -102,6 +106,12 @@ impl DiskLatency {
     /// The measured writes and reads since the start.
     pub fn totals(&self) -> [pg::Latency; 2] {
         [self.writes.total, self.reads.total]
+    }
+
+    /// For how long the write or the read that is being measured has not completed.
+    fn longest_wait(&self, now: Duration) -> Duration {
+        let began = [self.writes.measured, self.reads.measured].into_iter().flatten().map(|(_, began)| began);
+        began.min().map_or(Duration::ZERO, |began| now.saturating_sub(began))
     }
 
     /// To be called about once a second. Gives a warning if the disk is slow.
@@ -140,6 +150,26 @@ impl Osd {
             let me = self.setup.whoami;
             let text = format!("osd.{me}: {text}; `spirula explain osd.{me}` says what helps");
             self.cluster_log.add(now, Level::Warn, text);
+        }
+    }
+
+    /// Decides whether the disk hangs. Writes that wait for space do not count: the OSD is reported as full, and serves reads.
+    pub(crate) fn notice_hanging_disk(&mut self, cx: &mut Cx) {
+        let (me, limit) = (self.setup.whoami, self.cfg.u64("osd_op_thread_timeout"));
+        let is_overdue = limit > 0 && self.disk_latency.longest_wait(cx.now.mono).as_secs() >= limit;
+        let hangs = is_overdue && cx.store.statfs().available > 0;
+        if hangs == std::mem::replace(&mut self.disk_latency.hangs, hangs) {
+            return;
+        }
+        if hangs {
+            let text = format!(
+                "osd.{me}: its disk has not answered for {limit} s, so the OSD answers no heartbeats and will be marked \
+                 down; it returns when the disk does. Check the disk (`dmesg`)"
+            );
+            cx.log(Level::Warn, text.clone());
+            self.cluster_log.warn(cx.now, text);
+        } else {
+            self.cluster_log.add(cx.now, Level::Info, format!("osd.{me}: its disk answers again"));
         }
     }
 }

@@ -341,6 +341,7 @@ impl Osd {
         self.repeat_late_requests(cx);
         self.warn_of_slow_ops(cx.now);
         self.warn_of_slow_disk(cx.now);
+        self.notice_hanging_disk(cx);
         self.repeat_mon_requests(cx);
         self.cluster_log.flush(&self.setup, &mut self.mon, cx.out);
     }

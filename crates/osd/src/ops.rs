@@ -14,8 +14,8 @@ use types::dump::Dump;
 use types::errno::EPERM;
 use types::{EVersion, Epoch, HObject, OsdReqId, PoolId, SpgId};
 
-use crate::Osd;
 use crate::counters::SubOpCounts;
+use crate::{Osd, State};
 
 /// What an `MOSDRepOp` is about, to describe it after it was handled.
 #[derive(Debug)]
@@ -159,7 +159,8 @@ impl Osd {
 
     pub(crate) fn slow_ops(&self, now: Now) -> SlowOps {
         let mut slow = SlowOps::default();
-        if !self.tracker.is_enabled() {
+        // Nobody waits for an OSD that was marked down.
+        if !self.tracker.is_enabled() || self.state == State::WaitingForHealthy {
             return slow;
         }
         let Some(before) = now.mono.checked_sub(self.cfg.secs("osd_op_complaint_time")) else { return slow };

@@ -29,6 +29,7 @@ impl Osd {
         let from = peer.num as OsdId;
         let us = self.us();
         match m.op {
+            PingOp::Ping if self.disk_latency.hangs => {}
             PingOp::Ping => {
                 let reply = self.heartbeats.ping(cx.now, us, from, m);
                 cx.send(conn, reply);

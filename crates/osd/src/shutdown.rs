@@ -50,7 +50,7 @@ impl Osd {
             return;
         }
         let me = self.setup.whoami;
-        let advice = if why.contains("no space") {
+        let advice = if ["no space", "quota exceeded"].iter().any(|words| why.to_lowercase().contains(words)) {
             "The disk is full: free space (`rados rm --force-full`), add an OSD, or give this one a larger disk"
                 .to_owned()
         } else {

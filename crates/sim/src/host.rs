@@ -84,6 +84,8 @@ pub(crate) struct Host {
     pub powered_off: bool,
     pub disk: Box<dyn SimStore>,
     pub commit_due: bool,
+    /// Its disk completes no commit before this time.
+    pub disk_hangs_until: Duration,
     /// Its sockets: the connection, and which end this host has.
     pub links: SortedMap<LinkId, (PipeId, usize)>,
     /// Sockets with data to read.
@@ -115,6 +117,7 @@ impl Host {
             powered_off: false,
             disk,
             commit_due: false,
+            disk_hangs_until: Duration::ZERO,
             links: SortedMap::new(),
             to_read: VecDeque::new(),
             workers: Vec::new(),

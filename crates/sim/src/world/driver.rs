@@ -277,6 +277,12 @@ impl World {
         if !self.is_running(host, incarnation) {
             return;
         }
+        if self.hosts[host].disk_hangs_until > self.now {
+            return self.schedule(
+                self.hosts[host].disk_hangs_until.saturating_sub(self.now),
+                Event::Commit { host, incarnation },
+            );
+        }
         self.hosts[host].commit_due = false;
         for token in self.hosts[host].disk.commit() {
             let now = self.hosts[host].now(self.now).mono;

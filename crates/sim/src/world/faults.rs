@@ -74,6 +74,12 @@ impl World {
         }
     }
 
+    /// The host's disk completes no commit for a while; its process keeps running.
+    pub fn hang_disk(&mut self, host: HostId, time: Duration) {
+        self.note_of(host, &format!("its disk hangs for {} ms", time.as_millis()));
+        self.hosts[host].disk_hangs_until = self.now + time;
+    }
+
     /// How long the host's process remains stopped.
     pub fn pause_left(&self, host: HostId) -> Duration {
         self.hosts[host].paused_until.saturating_sub(self.now)

@@ -1,5 +1,7 @@
 //! Scenarios with one failure each.
 
+use std::time::Duration;
+
 use rados::{Reply, Request, TellTarget};
 use serde_json::{Value, json};
 use sim::{Cluster, Plan};
@@ -112,6 +114,32 @@ fn tell(c: &mut Cluster, osd: i32, prefix: &str) -> Value {
     let request = Request::Tell { target: TellTarget::Osd(osd), cmd, data: bytes::Bytes::new() };
     let Reply::Command(reply) = c.ask(request) else { panic!("{prefix}: no answer") };
     serde_json::from_slice(&reply.data).unwrap_or_else(|e| panic!("{prefix}: {e}: {reply:?}"))
+}
+
+#[test]
+fn an_osd_whose_disk_hangs_is_down_until_the_disk_is_back() {
+    let up = |c: &mut Cluster| {
+        let reply = c.command(&json!({"prefix": "osd stat", "format": "json"}));
+        serde_json::from_slice::<Value>(&reply.data).unwrap()["num_up_osds"].clone()
+    };
+    for seed in 1..=4 {
+        let mut c = cluster(seed);
+        c.more_writes(20);
+        c.world.hang_disk(c.osds[1], Duration::from_secs(100));
+        c.run(45);
+        c.more_writes(20);
+        c.load(false);
+        for _ in 0..8 {
+            assert_eq!(up(&mut c), 2);
+            c.run(5);
+        }
+        let health = c.command(&json!({"prefix": "health"}));
+        assert!(!String::from_utf8_lossy(&health.data).contains("slow ops"), "{health:?}");
+        c.run(20);
+        c.wait_up(3);
+        c.more_writes(20);
+        c.settle();
+    }
 }
 
 #[test]
