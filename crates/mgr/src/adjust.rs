@@ -41,6 +41,8 @@ const ACTIVE_CLEAN: u64 = pg_state::ACTIVE | pg_state::CLEAN;
 /// How many log entries the PGs of a pool may have that one OSD splits at once. It stores those of the new PGs again, and
 /// all its clients wait meanwhile.
 const SPLIT_ENTRIES_MAX: i64 = 50_000;
+/// The default of `osd_pg_log_dups_tracked`.
+const DUPS_TRACKED: u64 = 3000;
 
 /// Of the whole cluster.
 struct Health {
@@ -122,10 +124,13 @@ fn splittable(pgs: &PgMap, id: PoolId, pg_num: u32, wanted: u32) -> u32 {
     let (mut parents, mut entries) = (BTreeSet::new(), BTreeMap::<OsdId, i64>::new());
     let fits = |seed: &u32| {
         let parent = PgId::new(id, *seed).ancestor(pg_num);
-        let Some(stat) = pgs.pgs.get(&parent).filter(|_| parents.insert(parent)) else { return true };
+        let Some(stat) = pgs.pgs.get(&parent) else { return true };
+        // The entries are divided among the new PGs, but each gets all older requests that are remembered.
+        let dups = (stat.version.version.min(DUPS_TRACKED) as i64).saturating_sub(stat.log_size).max(0);
+        let added = if parents.insert(parent) { stat.log_size.saturating_add(dups) } else { dups };
         stat.acting.iter().all(|osd| {
             let sum = entries.entry(*osd).or_default();
-            *sum = sum.saturating_add(stat.log_size);
+            *sum = sum.saturating_add(added);
             *sum <= SPLIT_ENTRIES_MAX
         })
     };
@@ -222,8 +227,14 @@ mod tests {
         let next = |pg_num, log_size, osds| {
             let mut pgs = PgMap::default();
             for seed in 0..pg_num {
-                let stat =
-                    PgStat { state: ACTIVE_CLEAN, log_size, acting: vec![seed as OsdId % osds], ..PgStat::default() };
+                let version = types::EVersion::new(1, 1_000_000);
+                let stat = PgStat {
+                    version,
+                    state: ACTIVE_CLEAN,
+                    log_size,
+                    acting: vec![seed as OsdId % osds],
+                    ..PgStat::default()
+                };
                 pgs.pgs.insert(PgId::new(1, seed), stat);
             }
             steps(&pgs, &map(pool(pg_num, 1, 128)), Limits { aggressive: true, ..LIMITS })
@@ -232,6 +243,7 @@ mod tests {
         assert_eq!(next(32, 10_000, 4), [Step::PgNum(1, 52)]);
         assert_eq!(next(32, 1_000_000, 1), [Step::PgNum(1, 33)]);
         assert_eq!(next(4, 10_000, 1), [Step::PgNum(1, 128)], "a log counts once");
+        assert_eq!(next(4, 1_000, 1), [Step::PgNum(1, 27)], "its dups count for each new PG");
     }
 
     #[test]
