@@ -287,8 +287,8 @@ impl Committer {
 
     /// Writes committed small data to its final place.
     fn write_deferred(&self) -> Result<(), String> {
-        let mut buf = locked(&self.deferred_buf);
         // Another thread may have taken pieces that it could not write. A checkpoint without them would lose them.
+        let mut buf = self.deferred_buf.lock().map_err(|_| self.fail("data cannot be written", "a thread panicked"))?;
         if let Some(why) = self.shared.failed.get() {
             return Err(why.clone());
         }

@@ -21,12 +21,32 @@ use crate::aligned::{ALIGN, AlignedBuf, is_aligned};
 use crate::alloc::Run;
 use crate::cache_guard::CacheGuard;
 use crate::cow;
+use crate::onode::BLOCK;
 use crate::raw::{DeviceError, Segments, disk};
 use crate::superblock::Superblock;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
 /// How often something is read before it counts as damaged.
 pub const READ_TRIES: usize = 3;
+
+/// Reads these runs of blocks until `verified` accepts them, at most [`READ_TRIES`] times.
+pub fn read_runs<T>(
+    device: &dyn BlockDevice,
+    runs: &[Run],
+    verified: impl Fn(Vec<u8>) -> io::Result<T>,
+) -> io::Result<T> {
+    let read = || {
+        let mut data = Vec::new();
+        runs.iter().try_for_each(|(first, n)| device.read_onto(first * BLOCK, (n * BLOCK) as usize, &mut data))?;
+        verified(data)
+    };
+    (1..READ_TRIES).fold(read(), |found, _| {
+        found.or_else(|_| {
+            runs.iter().for_each(|(first, n)| device.drop_cached(first * BLOCK, n * BLOCK));
+            read()
+        })
+    })
+}
 
 /// A file or a disk. All calls block; the store makes the slow ones on its own threads.
 pub trait BlockDevice: Send + Sync + fmt::Debug {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use sorted::SortedMap;
 
 use crate::alloc::{Allocator, Phys};
 use crate::chunk_map::{CountedOwners, PerChunk};
-use crate::device::{Access, Devices};
+use crate::device::{Access, Devices, read_runs};
 use crate::extent::Extent;
 use crate::key;
 use crate::kv::{self, KvError, Table};
@@ -421,17 +422,13 @@ impl Check<'_> {
 
     fn read(&self, block: &Block) -> Result<(), String> {
         let Block::Plain { phys, .. } = block else { return Ok(()) };
-        let mut buf = [0; BLOCK as usize];
-        self.devices.block.read_at(phys * BLOCK, &mut buf).map_err(|e| e.to_string())?;
-        verify(std::slice::from_ref(block), &buf).map_err(|(_, why)| why)
+        let verified =
+            |data: Vec<u8>| verify(std::slice::from_ref(block), &data).map_err(|(_, why)| io::Error::other(why));
+        read_runs(&*self.devices.block, &[(*phys, 1)], verified).map_err(|e| e.to_string())
     }
 
     fn unpack(&self, extent: &Extent) -> Result<(), String> {
-        let mut stored = Vec::new();
-        for (first, n) in &extent.runs {
-            let read = self.devices.block.read_onto(first * BLOCK, (n * BLOCK) as usize, &mut stored);
-            read.map_err(|e| e.to_string())?;
-        }
-        extent.unpack(&stored, &mut Vec::new())
+        let verified = |stored: Vec<u8>| extent.unpack(&stored, &mut Vec::new()).map_err(io::Error::other);
+        read_runs(&*self.devices.block, &extent.runs, verified).map_err(|e| e.to_string())
     }
 }

@@ -8,7 +8,7 @@ use denc::{DecodeError, Decoder};
 use crate::aligned::AlignedBuf;
 use crate::alloc::{Phys, Run};
 use crate::crc::crc32c;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, read_runs};
 use crate::kv::Table;
 use crate::onode::BLOCK;
 use crate::overlay::Overlay;
@@ -148,15 +148,13 @@ impl SpilledMeta {
         if !self.runs.iter().all(inside) || room < self.bytes.into() || room > disk_blocks * BLOCK {
             return Err(wrong("a transaction's changes are recorded beyond the end of the disk"));
         }
-        let mut meta = Vec::with_capacity(room as usize);
-        for (first, n) in &self.runs {
-            device.read_onto(first * BLOCK, *n as usize * BLOCK as usize, &mut meta)?;
-        }
-        meta.truncate(self.bytes as usize);
-        if crc32c(&meta) != self.crc {
-            return Err(wrong("a transaction's changes, stored outside the log, do not match their checksum"));
-        }
-        Ok(meta.into())
+        read_runs(device, &self.runs, |mut meta| {
+            meta.truncate(self.bytes as usize);
+            if crc32c(&meta) != self.crc {
+                return Err(wrong("a transaction's changes, stored outside the log, do not match their checksum"));
+            }
+            Ok(meta.into())
+        })
     }
 }
 

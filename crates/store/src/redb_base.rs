@@ -17,7 +17,7 @@ use bytes::Bytes;
 use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 
 use crate::crc::{crc32c, crc32c_of};
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, READ_TRIES};
 use crate::kv::{KvBase, KvError, Mark, Rows, Table, Wait};
 use crate::overlay::Overlay;
 use crate::scratch;
@@ -202,8 +202,6 @@ impl KvBase for RedbBase {
 }
 
 const PAGE: usize = 4096;
-/// How often a page is read before it counts as damaged.
-const READ_TRIES: usize = 3;
 
 /// The checksum of a page; never 0.
 fn sum(page: &[u8]) -> u32 {
@@ -267,6 +265,7 @@ impl StorageBackend for Backend {
             if bad.is_none() {
                 return Ok(());
             }
+            self.device.drop_cached(offset, out.len() as u64);
         }
         let page = bad.unwrap_or_default();
         Err(io::Error::new(io::ErrorKind::InvalidData, format!("page {page} of `kv` has changed since it was written")))

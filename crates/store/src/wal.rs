@@ -194,7 +194,7 @@ impl Wal {
             if found.is_none() && !self.head.is_multiple_of(self.file.ring) {
                 found = match self.read_batch(round_end, expected) {
                     // What is there is almost always outdated. If not, later batches show it.
-                    Err(_) if self.read_header(round_end).is_err() => None,
+                    Err(_) if self.has_room_for_a_block() && self.read_header(round_end).is_err() => None,
                     batch => batch?.map(|b| (round_end, b)),
                 };
             }
@@ -214,6 +214,11 @@ impl Wal {
             self.head = pos + batch_len(header.body_len as usize);
         }
         Ok(())
+    }
+
+    /// If so, a batch that has gone to the beginning of the ring shares its first block with no other.
+    fn has_room_for_a_block(&self) -> bool {
+        self.head % self.file.ring + 2 * BLOCK <= self.file.device.len().min(self.file.ring)
     }
 
     fn read_header(&self, pos: u64) -> Result<Option<(Header, [u8; HEADER])>, WalError> {

@@ -3,6 +3,7 @@
 #![allow(unsafe_code, reason = "tokio cannot check that a descriptor stays open")]
 
 use std::os::fd::OwnedFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll};
 
 use node::{Input, Node, Token};
@@ -56,15 +57,20 @@ impl<N: Node, D: Disk> Driver<N, D> {
         let events = self.internal_tx.clone();
         tokio::task::spawn_blocking(move || {
             let ReadRequest { token, coll, oid, off, len } = request;
-            let result = bulk.read(coll, &oid, off, len, fresh);
-            let _ = events.send(Internal::ReadDone(Completion::ReadDone { token: Token(token), result }));
+            let done = match catch_unwind(AssertUnwindSafe(|| bulk.read(coll, &oid, off, len, fresh))) {
+                Ok(result) => Completion::ReadDone { token: Token(token), result },
+                // Without a report, it would look like a disk that hangs.
+                Err(_) => Completion::Failed { why: "a read panicked".into() },
+            };
+            let _ = events.send(Internal::ReadDone(done));
         });
     }
 
     pub(super) fn prefetch(&self, id: PrefetchId, accesses: Vec<Access>) {
         let (bulk, events) = (self.bulk.clone(), self.internal_tx.clone());
         self.prefetch_threads.spawn_blocking(move || {
-            bulk.prefetch(&accesses);
+            // Nothing depends on it but that it ends.
+            let _ = catch_unwind(AssertUnwindSafe(|| bulk.prefetch(&accesses)));
             let _ = events.send(Internal::Prefetched(id));
         });
     }

@@ -233,13 +233,15 @@ impl Segment {
         found.map_err(|why| KvError::Damaged(format!(" (a part of the segment at cell {} {why})", self.blob.cell)))
     }
 
-    /// All its bytes, verified.
-    pub fn read_all(self: &Arc<Self>, storage: &Storage) -> Result<Vec<u8>, KvError> {
+    /// All its bytes, verified. Blocks that end before the key `first` are no longer used, and become zeros.
+    pub fn read_all(self: &Arc<Self>, storage: &Storage, first: &[u8]) -> Result<Vec<u8>, KvError> {
         let Description { bytes, tail_crc, .. } = self.described;
         self.blob.start_reading(storage.device(), 0..self.blob.len);
-        let blocks: Vec<StoredBlock> =
-            self.with_index(storage, Wait::Yes, |index| (0..).map_while(|n| index.block(n)).collect())?;
+        let blocks: Vec<StoredBlock> = self.with_index(storage, Wait::Yes, |index| {
+            (index.block_with(first)..).map_while(|n| index.block(n)).collect()
+        })?;
         let mut all = Vec::with_capacity(self.blob.len as usize);
+        all.resize(blocks.first().map_or(bytes, |block| block.place.start) as usize, 0);
         for block in blocks {
             all.extend(self.read(storage, block.place, block.crc, Wait::Yes)?);
         }

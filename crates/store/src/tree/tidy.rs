@@ -93,7 +93,8 @@ impl Writer {
         let mut slices = version.runs.iter_mut().flat_map(|run| &mut run.slices);
         match slices.find(|slice| slice.segment.blob == from) {
             Some(slice) => {
-                let to = self.write(&slice.segment.read_all(&self.storage)?)?;
+                let first = slice.after.as_deref().unwrap_or_default();
+                let to = self.write(&slice.segment.read_all(&self.storage, first)?)?;
                 let copy = Arc::new(Segment::new(to, slice.segment.described.clone()));
                 self.retired.push(std::mem::replace(&mut slice.segment, copy));
             }
