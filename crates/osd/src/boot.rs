@@ -69,6 +69,7 @@ impl Osd {
         let map = maps.current();
         let me = self.setup.whoami;
         if self.state != State::PreBoot
+            || self.disk_latency.hangs
             || self.mon.conn().is_none()
             || map.epoch == 0
             || map.epoch < self.cluster_maps.newest

@@ -1,8 +1,10 @@
 //! How long the disk takes to make writes durable and to read: for `ceph osd perf`, and for a warning when it is slow.
 //!
 //! One write and one read at a time are measured from submission to completion. One that does not complete counts with
-//! its age, so that a hanging disk is noticed, too. After `osd_op_thread_timeout` the OSD then answers no pings, as in Ceph:
-//! its peers report it, and serve its PGs until the disk is back.
+//! its age, so that a hanging disk is noticed, too.
+//!
+//! If no write, or no read, completes for `osd_op_thread_timeout` although some are pending, the disk hangs. The OSD then answers no
+//! pings, as in Ceph: its peers report it, and serve its PGs until the disk is back. A long queue alone does not count.
 
 use std::time::Duration;
 
@@ -30,6 +32,8 @@ struct Latency {
     mean: Duration,
     /// Since the start.
     total: pg::Latency,
+    /// For how long the daemon has run since any completed, while some were pending.
+    stalled_for: Duration,
 }
 
 impl Latency {
@@ -38,6 +42,7 @@ impl Latency {
     }
 
     fn end(&mut self, is_over: impl Fn(Token) -> bool, now: Duration) {
+        self.stalled_for = Duration::ZERO;
         if let Some((_, began)) = self.measured.take_if(|(token, _)| is_over(*token)) {
             self.total.add(now.saturating_sub(began));
             self.sum += now.saturating_sub(began);
@@ -108,10 +113,14 @@ impl DiskLatency {
         [self.writes.total, self.reads.total]
     }
 
-    /// For how long the write or the read that is being measured has not completed.
-    fn longest_wait(&self, now: Duration) -> Duration {
-        let began = [self.writes.measured, self.reads.measured].into_iter().flatten().map(|(_, began)| began);
-        began.min().map_or(Duration::ZERO, |began| now.saturating_sub(began))
+    /// For how long writes or reads have made no progress. To be called before [`Self::tick`].
+    fn count_stall(&mut self, now: Duration, has_writes: bool) -> Duration {
+        let passed = Some(now.saturating_sub(self.ticked_at)).filter(|passed| *passed <= SUSPENDED).unwrap_or_default();
+        let has_reads = self.reads.measured.is_some();
+        for (kind, is_pending) in [(&mut self.writes, has_writes), (&mut self.reads, has_reads)] {
+            kind.stalled_for = if is_pending { kind.stalled_for + passed } else { Duration::ZERO };
+        }
+        self.writes.stalled_for.max(self.reads.stalled_for)
     }
 
     /// To be called about once a second. Gives a warning if the disk is slow.
@@ -156,8 +165,9 @@ impl Osd {
     /// Decides whether the disk hangs. Writes that wait for space do not count: the OSD is reported as full, and serves reads.
     pub(crate) fn notice_hanging_disk(&mut self, cx: &mut Cx) {
         let (me, limit) = (self.setup.whoami, self.cfg.u64("osd_op_thread_timeout"));
-        let is_overdue = limit > 0 && self.disk_latency.longest_wait(cx.now.mono).as_secs() >= limit;
-        let hangs = is_overdue && cx.store.statfs().available > 0;
+        let has_writes = !self.submitted.is_empty() && cx.store.statfs().available > 0;
+        let stalled_for = self.disk_latency.count_stall(cx.now.mono, has_writes);
+        let hangs = limit > 0 && stalled_for.as_secs() >= limit;
         if hangs == std::mem::replace(&mut self.disk_latency.hangs, hangs) {
             return;
         }
@@ -240,5 +250,23 @@ mod tests {
         d.prefetch_submitted(Token(2), s(7.0));
         assert_eq!(run(&mut d, 10), None);
         assert!(run(&mut d, 20).expect("it has hung for 13 s").contains("a read 13.0 s"));
+    }
+
+    #[test]
+    fn a_stall_ends_with_any_completion_and_does_not_grow_while_the_daemon_is_suspended() {
+        let mut d = DiskLatency::default();
+        let stall_at = |d: &mut DiskLatency, at: u64, has_writes| {
+            let stall = d.count_stall(Duration::from_secs(at), has_writes);
+            d.tick(Duration::from_secs(at));
+            stall.as_secs()
+        };
+        d.read_submitted(Token(1), s(0.0));
+        assert_eq!([1, 2].map(|at| stall_at(&mut d, at, false)), [1, 2]);
+        d.read_done(Token(2), s(2.0));
+        assert_eq!(stall_at(&mut d, 3, false), 1, "the measured read is only queued");
+        d.read_done(Token(1), s(3.0));
+        assert_eq!([4, 5, 60, 61].map(|at| stall_at(&mut d, at, true)), [1, 2, 2, 3]);
+        d.committed(Token(3), s(61.0));
+        assert_eq!([stall_at(&mut d, 62, true), stall_at(&mut d, 63, false)], [1, 0]);
     }
 }

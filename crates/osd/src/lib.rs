@@ -340,8 +340,8 @@ impl Osd {
         self.trim_maps(cx);
         self.repeat_late_requests(cx);
         self.warn_of_slow_ops(cx.now);
-        self.warn_of_slow_disk(cx.now);
         self.notice_hanging_disk(cx);
+        self.warn_of_slow_disk(cx.now);
         self.repeat_mon_requests(cx);
         self.cluster_log.flush(&self.setup, &mut self.mon, cx.out);
     }
