@@ -728,7 +728,7 @@ impl PgCopy {
         let next_version = self.next_version();
         let has_peers = primary.is_none_or(|p| p.actingbackfill.len() > 1);
         let all_splice = primary.is_some_and(|p| p.replicas().all(|osd| p.peers.splice_attrs.contains(&osd)));
-        let may_splice = all_splice && self.info.stats.stats.sum.num_scrub_errors == 0;
+        let may_splice = all_splice && !self.has_scrub_errors();
         let snapsets_sent_after = self.contexts.snapsets_sent_after(self.info.last_update);
         self.contexts.set_limit(env.cfg.contexts_of_pg());
         let mut op_env = OpEnv {

@@ -73,7 +73,9 @@ impl Primary {
 impl Primary {
     /// Takes our own copy back if it can be read again: a disk's errors may pass.
     fn keep_readable_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
-        let Some(need) = pg.missing.get(soid).map(|item| item.need) else { return false };
+        // Reading the older copies of thousands of objects would hold up the OSD.
+        let may_be_current = pg.missing.get(soid).filter(|item| item.have.is_zero() || item.have >= item.need);
+        let Some(need) = may_be_current.map(|item| item.need) else { return false };
         if !pg.is_intact(env.store, soid, need) {
             pg.contexts.forget(soid);
             return false;

@@ -94,7 +94,7 @@ pub fn merge_log(
             log.append(e);
         }
         log.head = theirs.head;
-        removed.extend(merge_divergent(log, missing, info, divergent));
+        removed.extend(merge_divergent(log, missing, info, cut, divergent));
         info.last_update = log.head;
         info.last_user_version = their_info.last_user_version;
         info.purged_snaps = their_info.purged_snaps.clone();
@@ -109,7 +109,7 @@ pub fn rewind_divergent(log: &mut PgLog, missing: &mut Missing, info: &mut PgInf
     info.last_complete = info.last_complete.min(head);
     let divergent = log.rewind(head);
     info.last_update = head;
-    merge_divergent(log, missing, info, divergent)
+    merge_divergent(log, missing, info, head, divergent)
 }
 
 /// On the primary: computes what a replica that sent its log and missing set will have, and lack, once it follows our
@@ -122,7 +122,7 @@ pub fn replica_missing(log: &PgLog, their_info: &mut PgInfo, theirs: &PgLogData,
     let Some(common) = common_point(log, theirs, their_info.history.last_epoch_split) else { return false };
     let split = theirs.log.iter().position(|e| e.version > common).unwrap_or(theirs.log.len());
     let divergent: Vec<LogEntry> = theirs.log.iter().skip(split).cloned().collect();
-    merge_divergent(log, their_missing, their_info, divergent);
+    merge_divergent(log, their_missing, their_info, common, divergent);
     their_info.last_update = their_info.last_update.min(common);
     their_info.last_complete = match their_missing.oldest_need() {
         Some(first) => theirs.log.iter().map(|e| e.version).take_while(|v| *v < first).last().unwrap_or(EVersion::ZERO),
@@ -131,9 +131,15 @@ pub fn replica_missing(log: &PgLog, their_info: &mut PgInfo, theirs: &PgLogData,
     true
 }
 
-/// Handles divergent entries object by object (Ceph: `_merge_object_divergent_entries`); gives the
-/// objects that must go from the store.
-fn merge_divergent(log: &PgLog, missing: &mut Missing, info: &PgInfo, divergent: Vec<LogEntry>) -> Vec<HObject> {
+/// Handles the divergent entries after the `common` one object by object (Ceph: `_merge_object_divergent_entries`); gives
+/// the objects that must go from the store.
+fn merge_divergent(
+    log: &PgLog,
+    missing: &mut Missing,
+    info: &PgInfo,
+    common: EVersion,
+    divergent: Vec<LogEntry>,
+) -> Vec<HObject> {
     let mut by_object: BTreeMap<HObject, Vec<LogEntry>> = BTreeMap::new();
     for e in divergent.into_iter().filter(|e| !e.is_error() && e.soid <= info.last_backfill) {
         by_object.entry(e.soid.clone()).or_default().push(e);
@@ -148,9 +154,9 @@ fn merge_divergent(log: &PgLog, missing: &mut Missing, info: &PgInfo, divergent:
                 removed.push(soid.clone());
             }
         };
-        if newest[soid] >= first.version {
-            // The authoritative log has a newer write to this object, so it is in the missing set at that version
-            // already; but our copy has another history.
+        if newest[soid] > common {
+            // The authoritative log has another write to this object, so it is in the missing set at that version
+            // already; but our copy has another history. If we were declared lost, ours may have the higher version.
             missing.revise_have(soid, EVersion::ZERO);
             remove(soid);
         } else if first.prior_version.is_zero() || first.is_clone() {
@@ -248,6 +254,16 @@ mod tests {
         let (removed, missing) = follow(&mut mine, &theirs);
         assert_eq!(removed, [object("a")]);
         assert_eq!(missing, [(object("a"), EVersion::ZERO, v(2, 2))]);
+    }
+
+    #[test]
+    fn an_object_is_fetched_even_if_its_divergent_write_has_the_higher_version() {
+        let old = write("a", v(3, 1), EVersion::ZERO);
+        let after =
+            |epoch| copy(vec![old.clone(), write("a", v(epoch, 2), v(3, 1)), write("b", v(epoch, 3), EVersion::ZERO)]);
+        let (removed, missing) = follow(&mut after(5), &after(4));
+        assert_eq!(removed, [object("a"), object("b")]);
+        assert_eq!(missing, [(object("a"), EVersion::ZERO, v(4, 2)), (object("b"), EVersion::ZERO, v(4, 3))]);
     }
 
     #[test]

@@ -12,7 +12,7 @@
 
 use os::{Coll, ObjectRead, ReadError, TxOp};
 use types::pool::PgMergeMeta;
-use types::{GHObject, HObject, PgInfo, PgPool, SpgId};
+use types::{GHObject, HObject, IntervalSet, PgInfo, PgPool, SpgId};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, MergeReady, PgOutput};
@@ -68,6 +68,8 @@ impl PgCopy {
         self.info.log_tail = self.info.last_update;
         if !whole {
             self.info.last_backfill = HObject::min();
+            // What is missing here may not have been trimmed.
+            self.info.purged_snaps = IntervalSet::new();
         }
         self.log.absorb(logs, self.info.last_update, env.cfg.pg_log_dups_tracked);
         self.missing.clear();

@@ -59,7 +59,7 @@ fn ranges_to_keep(
     mut wanted: IntervalSet,
 ) -> Option<IntervalSet> {
     // The old copy may be one that a scrub has found to be bad.
-    let block = env.cfg.recovery_block().filter(|_| pg.info.stats.stats.sum.num_scrub_errors == 0)?;
+    let block = env.cfg.recovery_block().filter(|_| !pg.has_scrub_errors())?;
     for (off, len) in changed_ranges(&pg.log, (source, old_version(missing, source)?), new)?.iter() {
         let (start, end) = (off - off % block, (off + len).checked_next_multiple_of(block)?);
         wanted.erase(start, end - start);

@@ -289,9 +289,9 @@ impl Replica {
     /// The primary shares the history (Ceph: `proc_primary_info`).
     fn history_shared(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: &MOSDPGInfo2) {
         pg.update_history(env, &m.info.history);
-        // Otherwise errors that have been repaired would be back if we took over before the next write.
+        // If we took over before the next write, errors that have been repaired would be back, and new ones forgotten.
         let (ours, theirs) = (&mut pg.info.stats.stats.sum, &m.info.stats.stats.sum);
-        if ours.num_scrub_errors > theirs.num_scrub_errors {
+        if ours.num_scrub_errors != theirs.num_scrub_errors {
             ours.num_scrub_errors = theirs.num_scrub_errors;
             ours.num_shallow_scrub_errors = theirs.num_shallow_scrub_errors;
             ours.num_deep_scrub_errors = theirs.num_deep_scrub_errors;

@@ -50,7 +50,7 @@ pub(crate) fn take_from(info: &mut ObjectRecoveryInfo, shared: impl IntoIterator
 impl PgCopy {
     /// If a scrub has found errors, the receiver's clones may differ from the source's.
     fn may_share_blocks(&self, env: &Env) -> bool {
-        env.cfg.recover_clone_overlap_limit > 0 && self.info.stats.stats.sum.num_scrub_errors == 0
+        env.cfg.recover_clone_overlap_limit > 0 && !self.has_scrub_errors()
     }
 
     /// Which of the `wanted` data of an object is in the same blocks of our disk as that of members that the receiver `has`.

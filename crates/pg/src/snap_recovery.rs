@@ -85,6 +85,11 @@ impl PgCopy {
         raw.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default()
     }
 
+    /// Whether a scrub has found errors. Then recovery does not build on what a copy has already.
+    pub(crate) fn has_scrub_errors(&self) -> bool {
+        self.info.stats.stats.sum.num_scrub_errors != 0
+    }
+
     /// Whether we have an object, and its data can stand for that of another.
     pub(crate) fn has_object(&self, store: &dyn ObjectRead, soid: &HObject) -> bool {
         let exists = || store.stat(self.coll(), &GHObject::from(soid.clone())).is_ok_and(|s| s.is_some());
@@ -161,15 +166,19 @@ impl Primary {
     /// Leaves out of a push what the receiver already has in clones, according to the snapset.
     pub(crate) fn with_clones_of(
         &self,
+        pg: &PgCopy,
         env: &Env,
         osd: OsdId,
         family: &SnapSet,
         info: ObjectRecoveryInfo,
     ) -> ObjectRecoveryInfo {
         let is_repair = self.scrub.repairs.is_repairing(&info.soid);
-        let has = |clone: &HObject| {
-            self.has_clone(osd, clone) && (!is_repair || self.scrub.may_repair_from(&info.soid, clone, osd))
+        let is_intact = |clone: &HObject| match is_repair {
+            true => self.scrub.may_repair_from(&info.soid, clone, osd),
+            // Backfill has just sent or compared them, and would fill its target with whole clones.
+            false => !pg.has_scrub_errors() || self.backfill_targets.contains(&osd),
         };
+        let has = |clone: &HObject| self.has_clone(osd, clone) && is_intact(clone);
         match subsets(env, family, &info.soid, info.size, has) {
             Some(Subsets { data, clones }) => ObjectRecoveryInfo { copy_subset: data, clone_subset: clones, ..info },
             None => info,

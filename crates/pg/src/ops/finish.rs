@@ -141,7 +141,8 @@ impl Exec<'_, '_> {
         }
         reply.set_reply_versions(self.env.next_version, self.obs.oi.user_version);
         let op_returns = self.op_returns(&reply);
-        let stats = self.stats.clone();
+        // A whiteout that an empty write would have brought back stays.
+        let stats = ObjectStatSum { num_whiteouts: 0, ..self.stats.clone() };
         let entry = error_entry(self.env, self.goid.hobj.clone(), -result, op_returns);
         let effects = effects.map(|e| *e);
         log_only(entry, reply, effects, stats)

@@ -52,7 +52,8 @@ impl Primary {
         };
         let info = match reuse {
             Reuse::Anything | Reuse::ExceptHead => {
-                let may_use = |member: &HObject| member.is_snap() || reuse == Reuse::Anything;
+                let may_use =
+                    |member: &HObject| !pg.has_scrub_errors() && (member.is_snap() || reuse == Reuse::Anything);
                 let mut info = pg.with_local_clones(env, whole, may_use);
                 let source = if pg.is_acting(from) { Some(&pg.info) } else { self.peers.info.get(&from) };
                 pg.offer_relatives(env, &mut info, source.map_or(EVersion::ZERO, |info| info.last_update), may_use);
@@ -88,6 +89,13 @@ impl Primary {
         }
     }
 
+    /// Whether the snapset that an OSD sends with a clone may be older than ours, and not know that clone's snapshots.
+    fn may_have_old_head(&self, pg: &PgCopy, osd: OsdId, clone: &HObject) -> bool {
+        let head = clone.head();
+        let lacks_it = self.peers.missing.get(&osd).is_some_and(|missing| missing.contains(&head));
+        lacks_it && !pg.missing.contains(&head) || self.peers.info.get(&osd).is_some_and(PgInfo::is_incomplete)
+    }
+
     fn pull_answered(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, mut push: PushOp) {
         let soid = push.soid.clone();
         let need = pg.missing.get(&soid).map(|item| item.need).unwrap_or_default();
@@ -95,8 +103,7 @@ impl Primary {
             return;
         }
         let is_bad = push.before_progress.first && self.is_bad_copy(pg, from, &push);
-        if soid.is_snap() && self.peers.info.get(&from).is_some_and(PgInfo::is_incomplete) {
-            // Its head may be out of date.
+        if soid.is_snap() && self.may_have_old_head(pg, from, &soid) {
             push.recovery_info.ss = pg.family(env, &soid);
         }
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };

@@ -134,7 +134,7 @@ impl Primary {
         let all: SortedMap<OsdId, Transfer> = replicas
             .into_iter()
             .map(|osd| {
-                let mut info = self.with_clones_of(env, osd, &family, info.clone());
+                let mut info = self.with_clones_of(pg, env, osd, &family, info.clone());
                 self.leave_out_unchanged(pg, env, osd, &mut info);
                 self.leave_out_shared(pg, env, osd, &family, &mut info);
                 (osd, Transfer { info, progress: progress.clone(), awaited: 0 })

@@ -41,6 +41,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["state"] => return Some(c.state()),
         ["compare"] => return Some(c.compare()),
         ["extents", osd, name] => return Some(c.extents(num(osd), name)),
+        ["put", name] => return op(c, primary, name, put("")),
         ["put", name, text] => return op(c, primary, name, put(text)),
         // Sets this many keys of the omap.
         ["keys", name, count] => return op(c, primary, name, set_keys(num(count) as usize)),
@@ -476,6 +477,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["hang", osd, at] => c.hosts.get_mut(&num(osd)).expect("an OSD").hang_at = at.parse().ok(),
         ["end_hanging_read", osd] => c.end_hanging_read(num(osd)),
         ["make_unreadable", osd, name] => c.make_unreadable(num(osd), name),
+        ["make_unreadable", osd, name, "clones"] => c.make_unreadable_if(num(osd), name, types::HObject::is_snap),
         ["make_unreadable", osd, name, "attrs"] => c.make_attrs_unreadable(num(osd), name),
         ["bad_block", osd, name, off] => c.damage_block(num(osd), name, num(off) as u64),
         // Changes the data without a read error.

@@ -152,6 +152,19 @@ fn forget_purged_snaps(c: &mut Cluster) {
 }
 
 #[test]
+fn a_copy_that_a_merge_leaves_incomplete_claims_no_purged_snapshots() {
+    for is_whole in [true, false] {
+        let mut c = cluster();
+        let snap = c.make_snap();
+        c.remove_snap(snap);
+        c.settle();
+        let child = split(&mut c, 0);
+        merge(&mut c, child, is_whole);
+        assert_eq!(c.pg(0).expect("the PG").info().purged_snaps.contains(snap), is_whole);
+    }
+}
+
+#[test]
 fn a_merge_keeps_the_purged_snapshots_that_only_the_source_knew() {
     for restarts in [false, true] {
         let mut c = cluster();

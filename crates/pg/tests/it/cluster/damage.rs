@@ -67,7 +67,12 @@ impl Cluster {
 
     /// Makes the data of an object unreadable on a disk.
     pub fn make_unreadable(&mut self, osd: OsdId, name: &str) {
-        for oid in self.named(osd, name) {
+        self.make_unreadable_if(osd, name, |_| true);
+    }
+
+    /// The same for some members of its family.
+    pub fn make_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&types::HObject) -> bool) {
+        for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
             let host = self.hosts.get_mut(&osd).expect("a host");
             host.live.make_data_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
             host.durable.make_data_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
