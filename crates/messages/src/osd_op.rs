@@ -62,8 +62,11 @@ impl MOSDOp {
     pub fn memory_needed(&self) -> u64 {
         /// A read may ask for any length; objects are rarely larger than this.
         const READ_MAX: u64 = 16 << 20;
+        /// A length of 0 asks for a whole object, of any size. By default, 64 such reads may be in progress on an OSD.
+        const WHOLE: u64 = 1 << 20;
         let of = |o: &OsdOp| {
             let read = match (o.op, &o.args) {
+                (op::READ | op::SYNC_READ, OpArgs::Extent { length: 0, .. }) => WHOLE,
                 (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. }) => (*length).min(READ_MAX),
                 _ => 0,
             };

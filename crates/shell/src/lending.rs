@@ -1,7 +1,6 @@
 //! The shell's side of its workers: which of them serves a session, and what is exchanged with them.
 
 use std::collections::VecDeque;
-use std::vec::IntoIter;
 
 use foldhash::HashMap;
 use messages::Message;
@@ -32,13 +31,15 @@ pub(crate) struct Lending {
     links: HashMap<LinkId, ConnId>,
     /// Not handled yet, with the worker that each batch comes from.
     reports: VecDeque<Batch>,
+    /// How many of them end a session.
+    ends: usize,
     changes: Changes,
 }
 
 #[derive(Debug)]
 struct Batch {
     worker: usize,
-    reports: IntoIter<Report>,
+    reports: VecDeque<Report>,
     submitted: u64,
 }
 
@@ -92,30 +93,45 @@ impl Lending {
         self.workers[worker].is_waiting = reports.is_waiting;
         let Reports { reports, submitted, .. } = reports;
         if !reports.is_empty() {
-            self.reports.push_back(Batch { worker, reports: reports.into_iter(), submitted });
+            self.ends += reports.iter().filter(|report| report.ends_session()).count();
+            self.reports.push_back(Batch { worker, reports: reports.into(), submitted });
         }
     }
 
-    /// The next report from a session that still exists. Messages wait while the node has no room for them.
+    /// The next report from a session that still exists. Messages wait while the node has no room for them. The end of a
+    /// session does not, since it may be what makes room; that session's messages are dropped then.
     pub fn next_report(&mut self, has_room: impl Fn() -> bool) -> Option<Report> {
         while let Some(Batch { worker, reports, submitted }) = self.reports.front_mut() {
-            if matches!(reports.as_slice().first(), Some(Report::Message { .. })) && !has_room() {
-                return None;
-            }
-            let Some(mut report) = reports.next() else {
+            let must_wait = matches!(reports.front(), Some(Report::Message { conn, .. }) if self.conns.contains_key(conn) && !has_room());
+            let report = if must_wait {
+                self.take_end()?
+            } else if let Some(mut report) = reports.pop_front() {
+                if let Report::Message { cost, ahead, .. } = &mut report {
+                    self.workers[*worker].taken += *cost;
+                    ahead.take_if(|ahead| !self.changes.allow(ahead, *submitted));
+                }
+                report
+            } else {
                 self.reports.pop_front();
                 continue;
             };
-            if let Report::Message { cost, ahead, .. } = &mut report {
-                self.workers[*worker].taken += *cost;
-                ahead.take_if(|ahead| !self.changes.allow(ahead, *submitted));
-            }
+            self.ends -= usize::from(report.ends_session());
             let (Report::Message { conn, .. } | Report::Lost { conn, .. } | Report::Undecodable { conn, .. }) = &report;
             if self.conns.contains_key(conn) {
                 return Some(report);
             }
         }
         None
+    }
+
+    /// The first report that ends a session, wherever it is.
+    fn take_end(&mut self) -> Option<Report> {
+        if self.ends == 0 {
+            return None;
+        }
+        self.reports
+            .iter_mut()
+            .find_map(|batch| batch.reports.remove(batch.reports.iter().position(Report::ends_session)?))
     }
 
     /// The node changes the store.
@@ -136,5 +152,32 @@ impl Lending {
         }
         worker.told = room;
         Some(Orders { orders: std::mem::take(&mut worker.orders), room, submitted: self.changes.submitted() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use msgr::LinkError;
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_session_does_not_wait_behind_a_message_without_room() {
+        let mut lending = Lending::default();
+        lending.hire(2);
+        let [a, b] = [1, 2].map(ConnId);
+        let message =
+            |conn| Report::Message { conn, msg: Message::new(messages::MOSDOp::default()), cost: 9, ahead: None };
+        let lost = Report::Lost { conn: a, error: LinkError::Idle(900) };
+        for (conn, reports) in [(b, vec![message(b)]), (a, vec![message(a), lost])] {
+            let worker = lending.lend(conn, LinkId(conn.0));
+            lending.receive(worker, Reports { reports, is_waiting: false, submitted: 0 });
+        }
+        assert!(matches!(lending.next_report(|| false), Some(Report::Lost { conn, .. }) if conn == a));
+        lending.forget(a);
+        assert!(lending.next_report(|| false).is_none());
+        assert!(matches!(lending.next_report(|| true), Some(Report::Message { conn, .. }) if conn == b));
+        assert!(lending.next_report(|| false).is_none());
+        assert_eq!([lending.workers[0].taken, lending.workers[1].taken], [9, 9]);
     }
 }

@@ -83,6 +83,12 @@ pub(crate) enum Report {
     },
 }
 
+impl Report {
+    pub fn ends_session(&self) -> bool {
+        !matches!(self, Self::Message { .. })
+    }
+}
+
 /// How much the node accepts from one worker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Room {
@@ -331,6 +337,6 @@ mod tests {
     fn a_read_costs_what_its_reply_takes() {
         let read =
             |len| messages::MOSDOp { ops: vec![OsdOp::extent(op::READ, 0, len, Bytes::new())], ..Default::default() };
-        assert_eq!([1, 4 << 20].map(|len| cost_of(&Message::new(read(len)), 200)), [MESSAGE_MIN, 4 << 20]);
+        assert_eq!([0, 1, 4 << 20].map(|len| cost_of(&Message::new(read(len)), 200)), [1 << 20, MESSAGE_MIN, 4 << 20]);
     }
 }
