@@ -20,6 +20,8 @@ use crate::stats::PgMap;
 pub struct Limits {
     /// `mon_osd_max_creating_pgs`.
     pub max_creating: u32,
+    /// `osd_pg_log_dups_tracked`, as the monitors have it.
+    pub dups_tracked: u64,
     /// `target_max_misplaced_ratio`.
     pub max_misplaced: f64,
     /// `mgr_debug_aggressive_pg_num_changes`.
@@ -41,8 +43,6 @@ const ACTIVE_CLEAN: u64 = pg_state::ACTIVE | pg_state::CLEAN;
 /// How many log entries the PGs of a pool may have that one OSD splits at once. It stores those of the new PGs again, and
 /// all its clients wait meanwhile.
 const SPLIT_ENTRIES_MAX: i64 = 50_000;
-/// The default of `osd_pg_log_dups_tracked`.
-const DUPS_TRACKED: u64 = 3000;
 
 /// Of the whole cluster.
 struct Health {
@@ -73,15 +73,15 @@ pub fn steps(pgs: &PgMap, map: &OsdMap, limits: Limits) -> Vec<Step> {
         return steps;
     }
     let creating = pgs.pgs.values().filter(|s| s.state == 0 || s.state & pg_state::CREATING != 0).count();
-    let mut may_create = limits.max_creating.max(1).saturating_sub(creating as u32);
+    let mut left = Limits { max_creating: limits.max_creating.max(1).saturating_sub(creating as u32), ..limits };
     let health = Health::of(pgs);
     for (id, p) in map.pools.iter().filter(|(_, p)| has_target(p)) {
-        if may_create == 0 {
+        if left.max_creating == 0 {
             break;
         }
         if p.pg_num != p.pg_num_target
             && !p.has_flag(pool::flag::CREATING)
-            && step_pg_num(pgs, map, *id, p, &mut may_create, &mut steps)
+            && step_pg_num(pgs, map, *id, p, &mut left, &mut steps)
         {
             continue;
         }
@@ -91,12 +91,13 @@ pub fn steps(pgs: &PgMap, map: &OsdMap, limits: Limits) -> Vec<Step> {
 }
 
 /// Returns whether `pgp_num` has to wait: a merge starts, or data would move that is still to be split, and then move again.
-fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, may_create: &mut u32, steps: &mut Vec<Step>) -> bool {
+fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Limits, steps: &mut Vec<Step>) -> bool {
     if p.pg_num_target > p.pg_num {
         let has_peered = |s: &types::PgStat| s.state & (pg_state::ACTIVE | pg_state::PEERED) != 0;
         if (0..p.pg_num).all(|seed| pgs.pgs.get(&PgId::new(id, seed)).is_some_and(has_peered)) {
-            let add = splittable(pgs, id, p.pg_num, (*may_create).min(p.pg_num_target - p.pg_num));
-            *may_create -= add;
+            let add =
+                splittable(pgs, id, p.pg_num, left.max_creating.min(p.pg_num_target - p.pg_num), left.dups_tracked);
+            left.max_creating -= add;
             steps.push(Step::PgNum(id, p.pg_num + add));
         }
         return true;
@@ -120,13 +121,13 @@ fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, may_create: &m
 }
 
 /// How many of the `wanted` new PGs stay within [`SPLIT_ENTRIES_MAX`]; at least one.
-fn splittable(pgs: &PgMap, id: PoolId, pg_num: u32, wanted: u32) -> u32 {
+fn splittable(pgs: &PgMap, id: PoolId, pg_num: u32, wanted: u32, dups_tracked: u64) -> u32 {
     let (mut parents, mut entries) = (BTreeSet::new(), BTreeMap::<OsdId, i64>::new());
     let fits = |seed: &u32| {
         let parent = PgId::new(id, *seed).ancestor(pg_num);
         let Some(stat) = pgs.pgs.get(&parent) else { return true };
         // The entries are divided among the new PGs, but each gets all older requests that are remembered.
-        let dups = (stat.version.version.min(DUPS_TRACKED) as i64).saturating_sub(stat.log_size).max(0);
+        let dups = (stat.version.version.min(dups_tracked) as i64).saturating_sub(stat.log_size).max(0);
         let added = if parents.insert(parent) { stat.log_size.saturating_add(dups) } else { dups };
         stat.acting.iter().all(|osd| {
             let sum = entries.entry(*osd).or_default();
@@ -181,7 +182,7 @@ mod tests {
     use super::*;
     use types::PgStat;
 
-    const LIMITS: Limits = Limits { max_creating: 1024, max_misplaced: 0.05, aggressive: false };
+    const LIMITS: Limits = Limits { max_creating: 1024, dups_tracked: 3000, max_misplaced: 0.05, aggressive: false };
 
     fn map(p: PgPool) -> OsdMap {
         let mut map = OsdMap::default();

@@ -129,6 +129,7 @@ impl Mon {
     pub(crate) fn adjust_pools(&mut self) {
         let limits = Limits {
             max_creating: self.config.u64("mon_osd_max_creating_pgs") as u32,
+            dups_tracked: self.config.u64("osd_pg_log_dups_tracked"),
             max_misplaced: self.config.f64("target_max_misplaced_ratio"),
             aggressive: self.config.bool("mgr_debug_aggressive_pg_num_changes"),
         };
