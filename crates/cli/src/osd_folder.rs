@@ -24,6 +24,11 @@ pub fn conversion(dir: &ClusterDir, daemon: &Daemon) -> Option<String> {
     })
 }
 
+/// The UUID that an OSD's folder names, whatever its store says.
+pub(crate) fn written_uuid(data: &Path) -> Option<Uuid> {
+    std::fs::read_to_string(data.join("uuid")).ok()?.trim().parse().ok()
+}
+
 /// The OSD's UUID, if its folder is usable.
 ///
 /// # Errors
@@ -118,7 +123,8 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         OpenError::Superblock(SuperblockError::Device(_)) | OpenError::Device(_) => {
             format!("{at}: {}{}", error_chain(error), replace_disk(dir, daemon))
         }
-        OpenError::ForeignData(_) | OpenError::Superblock(SuperblockError::OtherFormat(_)) => {
+        OpenError::ForeignData(_)
+        | OpenError::Superblock(SuperblockError::OtherFormat(_) | SuperblockError::OtherFormatOrDamaged(_)) => {
             format!("{at}: {}", error_chain(error))
         }
         OpenError::Superblock(_)

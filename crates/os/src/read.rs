@@ -51,6 +51,8 @@ pub struct Statfs {
     pub internal_metadata: u64,
     pub omap_allocated: u64,
     pub compressed: CompressedSpace,
+    /// Commits or checkpoints wait until somebody frees space on the file system.
+    pub waits_for_space: bool,
 }
 
 /// The size of a device, and how much of it is in use, in bytes.

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crate::aligned::AlignedBuf;
 use crate::alloc::{Phys, Run};
 use crate::backlog::Backlog;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, Layout};
 use crate::direct_writes::{DirectWrites, Seq};
 use crate::discard;
 use crate::kv::Table;
@@ -589,6 +589,9 @@ impl Committer {
                 self.shared.check_for_snapshots();
                 // It can be slow on a file system with many snapshots.
                 next_check = now + 100 * now.elapsed();
+            }
+            if let Layout::Raw(segments) = &self.shared.devices.layout {
+                segments.check_sizes().map_err(|why| self.fail("a device has shrunk", why))?;
             }
             if self.checkpoint()? {
                 continue;

@@ -7,9 +7,9 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::device::{BlockDevice, Devices, FileDevice};
 use crate::kv;
@@ -25,9 +25,10 @@ const NEW: &str = "kv.new";
 /// The space that a conversion leaves for the log.
 const SPARE_BYTES: u64 = 64 << 20;
 
-/// A conversion that has not touched its file for this long hangs, or was interrupted. Before it writes, it checks the old
-/// metadata, which can take minutes.
+/// A conversion that has not touched its file for this long hangs, or was interrupted.
 const STALLED: Duration = Duration::from_secs(10 * 60);
+
+const TOUCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many bytes have been written so far, if the store in `dir` is being converted.
 pub fn converted_bytes(dir: &Path) -> Option<u64> {
@@ -61,14 +62,9 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
         return Ok(remove(&new)?);
     }
     tracing::info!("{name}: converting its metadata ({} KiB)", size >> 10);
-    // Nothing is written while rows are compared, but `converted_bytes` must see that the conversion is alive.
-    let touch = || _ = fs::File::open(&new).and_then(|file| file.set_modified(SystemTime::now()));
-    touch();
-    let progress = |rows: u64| {
-        touch();
-        tracing::info!("{name}: {} million rows are converted", rows / 1_000_000);
-    };
-    let copied = copy(devices, superblock, device, &progress);
+    let old = Arc::new(Watched { below: devices.kv.clone(), touches: new.clone(), touched_at: Mutex::default() });
+    let progress = |rows: u64| tracing::info!("{name}: {} million rows are converted", rows / 1_000_000);
+    let copied = copy(&Devices { kv: old, ..devices.clone() }, superblock, device, &progress);
     if let Ok(kept @ 1..) = copied {
         tracing::info!("{name}: {kept} rows were kept from an earlier start");
     }
@@ -81,6 +77,47 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
     fs::rename(&new, dir.join("kv"))?;
     tracing::info!("{name}: its metadata is converted");
     Ok(())
+}
+
+/// The old metadata, whose reads show [`converted_bytes`] that the conversion is alive. Nothing is written while it is
+/// checked and counted, or compared with an earlier copy, and on a hard disk that can take longer than [`STALLED`].
+#[derive(Debug)]
+struct Watched {
+    below: Arc<dyn BlockDevice>,
+    touches: PathBuf,
+    touched_at: Mutex<Option<Instant>>,
+}
+
+impl BlockDevice for Watched {
+    fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+        let mut touched_at = self.touched_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if touched_at.is_none_or(|at| at.elapsed() >= TOUCH_INTERVAL) {
+            *touched_at = Some(Instant::now());
+            // Only the report of progress depends on it.
+            let _ = fs::File::open(&self.touches).and_then(|file| file.set_modified(SystemTime::now()));
+        }
+        self.below.read_at(off, buf)
+    }
+
+    fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+        self.below.write_at(off, data)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.below.sync()
+    }
+
+    fn len(&self) -> u64 {
+        self.below.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.below.set_len(len)
+    }
+
+    fn drop_cached(&self, off: u64, len: u64) {
+        self.below.drop_cached(off, len);
+    }
 }
 
 /// Removes a file, if it exists.
@@ -107,7 +144,6 @@ fn copy(
 #[cfg(test)]
 mod tests {
     use std::io::Read;
-    use std::path::PathBuf;
 
     use os::{Coll, ObjectRead};
     use types::GHObject;
@@ -296,5 +332,16 @@ mod tests {
             assert!(contents(&old.open().unwrap()) == expected && old.has_tree());
             assert!(!old.0.join(NEW).exists());
         }
+    }
+
+    #[test]
+    fn a_conversion_that_only_reads_does_not_count_as_stalled() {
+        let old = Old::new("reading");
+        let new = old.0.join(NEW);
+        fs::File::create(&new).unwrap().set_modified(SystemTime::now() - STALLED).unwrap();
+        assert_eq!(converted_bytes(&old.0), None);
+        let below = Arc::new(FileDevice::open(&old.0.join("kv"), false).unwrap());
+        kv::open_verified(Arc::new(Watched { below, touches: new, touched_at: Mutex::default() }), 1 << 20).unwrap();
+        assert_eq!(converted_bytes(&old.0), Some(0));
     }
 }

@@ -22,14 +22,24 @@ use crate::alloc::Run;
 use crate::cache_guard::CacheGuard;
 use crate::cow;
 use crate::onode::BLOCK;
-use crate::raw::{DeviceError, Segments, disk};
+use crate::raw::{DeviceError, Segments, disk, generation};
 use crate::superblock::Superblock;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
 /// How often something is read before it counts as damaged.
 pub const READ_TRIES: usize = 3;
 
-/// Reads these runs of blocks until `verified` accepts them, at most [`READ_TRIES`] times.
+/// Reads until that succeeds, at most [`READ_TRIES`] times. `drop_cached` makes the next attempt go to the disk.
+pub fn read_repeatedly<T, E>(mut read: impl FnMut() -> Result<T, E>, drop_cached: impl Fn()) -> Result<T, E> {
+    (1..READ_TRIES).fold(read(), |found, _| {
+        found.or_else(|_| {
+            drop_cached();
+            read()
+        })
+    })
+}
+
+/// Reads these runs of blocks [repeatedly](read_repeatedly), until `verified` accepts them.
 pub fn read_runs<T>(
     device: &dyn BlockDevice,
     runs: &[Run],
@@ -40,12 +50,7 @@ pub fn read_runs<T>(
         runs.iter().try_for_each(|(first, n)| device.read_onto(first * BLOCK, (n * BLOCK) as usize, &mut data))?;
         verified(data)
     };
-    (1..READ_TRIES).fold(read(), |found, _| {
-        found.or_else(|_| {
-            runs.iter().for_each(|(first, n)| device.drop_cached(first * BLOCK, n * BLOCK));
-            read()
-        })
-    })
+    read_repeatedly(read, || runs.iter().for_each(|(first, n)| device.drop_cached(first * BLOCK, n * BLOCK)))
 }
 
 /// A file or a disk. All calls block; the store makes the slow ones on its own threads.
@@ -162,10 +167,11 @@ pub(crate) enum Layout {
 }
 
 impl Devices {
-    /// Raises the format in the superblock, so that programs that do not know the present one refuse the store.
+    /// Raises the format in the superblock, so that programs that do not know the present one refuse the store. On
+    /// raw devices, it raises their [`generation`] as well.
     pub(crate) fn upgrade(&self, superblock: &Superblock, dir: &Path) -> io::Result<()> {
         match &self.layout {
-            Layout::Raw(segments) => segments.relabel(|_| {}),
+            Layout::Raw(segments) => generation::raise(segments),
             _ => superblock.upgrade(dir),
         }
     }

@@ -22,9 +22,10 @@ use crate::owners::{GROUP, Owners, parse_group_key, place};
 use crate::patch::base_key;
 use crate::raw;
 use crate::read::{WRONG_CRC, decode_row, verify};
-use crate::recover::{open_existing, recover};
+use crate::recover::{claim_blocks, open_existing, recover};
 use crate::redb_base::without_panic;
 use crate::scratch;
+use crate::space::Space;
 use crate::state::Options;
 use crate::store::OpenError;
 use crate::superblock::{self, Superblock, SuperblockError};
@@ -184,7 +185,7 @@ impl Check<'_> {
         recover(&self.devices, &*base, superblock)?;
         let layers = Layers::over(base.into());
         self.rows(&layers)?;
-        self.usage(&layers)
+        self.usage(&layers, superblock.size)
     }
 
     fn rows(&mut self, layers: &Layers) -> Result<(), OpenError> {
@@ -198,7 +199,11 @@ impl Check<'_> {
         })?;
         let mut known = Numbers::default();
         layers.scan_all::<KvError>(Table::Object, &mut |key, row| {
-            let Some(owner) = self.owner(&colls, key) else { return Ok(()) };
+            // Even without a collection it has its blocks and rows, which would seem to belong to nothing.
+            let owner = Self::owner(&colls, key).unwrap_or_else(|(name, why)| {
+                self.report_lost(format!("{name}: {why}"));
+                name
+            });
             let mut onode: Onode = decode_row(Table::Object, row.clone())?;
             if let Err(e) = onode.complete(|id| layers.get(Table::Attribute, &base_key(id))) {
                 self.report_lost(format!("{owner}: {e}"));
@@ -255,11 +260,10 @@ impl Check<'_> {
         Ok(colls)
     }
 
-    /// The collection and the name of an object; reports it if it has none.
-    fn owner(&mut self, colls: &SortedMap<Coll, u32>, key: &[u8]) -> Option<String> {
+    /// The collection and the name of an object; or its name, and why it has no collection.
+    fn owner(colls: &SortedMap<Coll, u32>, key: &[u8]) -> Result<String, (String, String)> {
         let Some((row_of, oid)) = key::parse_object(key) else {
-            self.report_lost(format!("malformed object key {key:02x?}"));
-            return None;
+            return Err((format!("object {key:02x?}"), "its key is malformed".to_owned()));
         };
         let owners: Vec<Coll> = match row_of {
             Coll::Pg(_) => {
@@ -268,14 +272,11 @@ impl Check<'_> {
             }
             other => colls.contains_key(&other).then_some(other).into_iter().collect(),
         };
-        if let [coll] = owners[..] {
-            return Some(format!("{coll} {oid}"));
+        match owners[..] {
+            [coll] => Ok(format!("{coll} {oid}")),
+            [] => Err((oid.to_string(), "belongs to no collection".to_owned())),
+            _ => Err((oid.to_string(), format!("belongs to several collections: {owners:?}"))),
         }
-        self.report_lost(match owners.is_empty() {
-            true => format!("{oid}: belongs to no collection"),
-            false => format!("{oid}: belongs to several collections: {owners:?}"),
-        });
-        None
     }
 
     fn chunks(&mut self, layers: &Layers, colls: &SortedMap<Coll, u32>, known: &Numbers) -> Result<(), KvError> {
@@ -308,20 +309,18 @@ impl Check<'_> {
             for (chunks, id) in onode.chunk_rows().filter(|_| onode.chunked) {
                 let bad: Vec<&Bad> =
                     damaged.range((id, chunks.start)..(id, chunks.end)).flat_map(|(_, bad)| bad).collect();
-                if !bad.is_empty()
-                    && let Some(owner) = self.owner(colls, key)
-                {
-                    self.report_bad(&owner, &bad);
+                if !bad.is_empty() {
+                    self.report_bad(&Self::owner(colls, key).unwrap_or_else(|(name, _)| name), &bad);
                 }
             }
             Ok(())
         })
     }
 
-    /// Compares the stored map of used blocks with those found.
-    fn usage(&mut self, layers: &Layers) -> Result<(), OpenError> {
-        let mut used = match layers.base.usage() {
-            Ok(Some((used, _))) => used,
+    /// Compares the stored map of used blocks, and the space of the pools, with what was found.
+    fn usage(&mut self, layers: &Layers, size: u64) -> Result<(), OpenError> {
+        let (mut used, space) = match layers.base.usage() {
+            Ok(Some(usage)) => usage,
             Ok(None) => return Ok(()),
             Err(e) => {
                 self.report(e.to_string(), Remedy::CountOwners);
@@ -337,6 +336,13 @@ impl Check<'_> {
                 "the map of used blocks differs from the blocks of all objects".to_owned(),
                 Remedy::CountOwners,
             );
+        }
+        // Counting fails for what has been reported already. Only sums can be compared: to which pool a block belongs that
+        // several have depends on the order.
+        let sums = |space: &Space| (space.blocks(), space.total());
+        if claim_blocks(layers, size).is_ok_and(|counted| sums(&counted.space) != sums(&space)) {
+            let line = "the recorded space of the pools differs from that of all objects".to_owned();
+            self.report(line, Remedy::CountOwners);
         }
         Ok(())
     }

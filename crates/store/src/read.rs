@@ -184,7 +184,7 @@ impl Shared {
     /// Appends blocks to `out` and verifies them. Data that is still in `pending` is read from memory even with
     /// [`Source::Disk`]. An error names the index of the bad block.
     pub fn read_blocks(&self, blocks: &[Block], from: Source, out: &mut Vec<u8>) -> Result<(), (usize, String)> {
-        let mut i = 0;
+        let (mut i, mut last_extent) = (0, None);
         for run in contiguous_runs(blocks) {
             let start = out.len();
             match &run[0] {
@@ -197,7 +197,10 @@ impl Shared {
                 }
                 Block::Packed(extent, first) => {
                     let read = || self.read_extent(extent, from);
-                    let part = self.read_part(extent, *first, run.len(), from, read, out);
+                    // Overwritten blocks cut an extent into parts, but one read of the disk proves all of them.
+                    let was_read = last_extent.replace(extent.place()) == Some(extent.place());
+                    let unpacked_from = if was_read { Source::Anywhere } else { from };
+                    let part = self.read_part(extent, *first, run.len(), unpacked_from, read, out);
                     part.inspect_err(|_| self.drop_cached(&extent.runs)).map_err(|why| (i, why))?;
                 }
             }
@@ -335,7 +338,7 @@ impl Shared {
         self.cache_credit.note_read(plan.bytes() as u64);
         let mut buffer = ReadBuffer::new(plan.bytes());
         let buf = &mut buffer.buf;
-        let mut unpacked = 0;
+        let (mut unpacked, mut last_extent) = (0, None);
         for run in contiguous_runs(&plan.blocks) {
             let start = buf.len();
             match &run[0] {
@@ -345,7 +348,9 @@ impl Shared {
                     verify(run, &buf[start..]).ok()?;
                 }
                 Block::Packed(extent, first) => {
-                    unpacked += u64::from(extent.blocks);
+                    if last_extent.replace(extent.place()) != Some(extent.place()) {
+                        unpacked += u64::from(extent.blocks);
+                    }
                     if unpacked > UNPACKED_MAX {
                         return None;
                     }

@@ -108,6 +108,18 @@ fn replay(
     })?;
     if replayed.last_txn > 0 {
         write_pieces(devices, from_mark(), mark.applied_txn + 1..wal.next_txn())?;
+    }
+    if wal.next_txn() <= mark.applied_txn {
+        // The batch at the mark was synced before the checkpoint, which has its first transactions.
+        tracing::warn!("the log has lost transactions that were synced: its disk is damaged, or ignores flushes");
+    }
+    // The next replay would skip numbers that the checkpoint has, and later writes could complete a torn batch by chance.
+    let first_unused = (wal.next_txn() + u64::from(wal.ends_with_torn_batch())).max(mark.applied_txn + 1);
+    if first_unused > wal.next_txn() {
+        wal.skip_to(first_unused);
+        (replayed.last_txn, replayed.next_id) = (first_unused - 1, replayed.next_id.max(mark.next_id));
+    }
+    if replayed.last_txn > 0 {
         devices.block.sync()?;
         // The process that extended the log may have ended before it synced it, but the new mark must lie within it.
         devices.wal.sync()?;

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 
 use crate::crc::{crc32c, crc32c_of};
-use crate::device::{BlockDevice, READ_TRIES};
+use crate::device::{BlockDevice, read_repeatedly};
 use crate::kv::{KvBase, KvError, Mark, Rows, Table, Wait};
 use crate::overlay::Overlay;
 use crate::scratch;
@@ -255,20 +255,15 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut bad = None;
-        for _ in 0..READ_TRIES {
+        let len = out.len() as u64;
+        let read = || {
             self.device.read_at(offset, out)?;
-            bad = match offset.is_multiple_of(PAGE as u64) {
-                true => self.changed(offset as usize / PAGE, out),
-                false => None,
-            };
-            if bad.is_none() {
-                return Ok(());
-            }
-            self.device.drop_cached(offset, out.len() as u64);
-        }
-        let page = bad.unwrap_or_default();
-        Err(io::Error::new(io::ErrorKind::InvalidData, format!("page {page} of `kv` has changed since it was written")))
+            let changed = offset.is_multiple_of(PAGE as u64).then(|| self.changed(offset as usize / PAGE, out));
+            let Some(page) = changed.flatten() else { return Ok(()) };
+            let text = format!("page {page} of `kv` has changed since it was written");
+            Err(io::Error::new(io::ErrorKind::InvalidData, text))
+        };
+        read_repeatedly(read, || self.device.drop_cached(offset, len))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

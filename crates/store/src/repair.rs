@@ -206,6 +206,7 @@ mod tests {
     use crate::onode::{INLINE_SIZE, parse_chunk_key};
     use crate::patch::{LARGE_ATTRIBUTE, base_key};
     use crate::sim::SimDisk;
+    use crate::space::Counts;
     use crate::store::Store;
 
     fn superblock() -> Superblock {
@@ -421,5 +422,28 @@ mod tests {
         change(key, None);
         assert_eq!(repair_disk(&disk), (0, 1));
         assert!(open(&disk).unwrap().attr(coll, &object("a"), b"0").is_err());
+    }
+
+    #[test]
+    fn wrong_space_of_the_pools_is_found_and_counted_again() {
+        let disk = disk_with_owners(Some);
+        let base = kv::open(disk.devices().kv, 1 << 20).unwrap();
+        let (used, mut space) = base.usage().unwrap().unwrap();
+        space.add(Some(1), Counts { data: 3, ..Counts::default() });
+        base.set_usage(&used, &space).unwrap();
+        drop(base);
+        assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 0), (0, 0)]);
+    }
+
+    #[test]
+    fn objects_without_a_collection_are_reported_once_each() {
+        let disk = disk_with_owners(Some);
+        let [(coll, _)] = &rows(&disk, Table::Coll)[..] else { panic!("there is one collection") };
+        let (base, mut wrong) = (kv::open(disk.devices().kv, 1 << 20).unwrap(), Overlay::default());
+        wrong.set(Table::Coll, coll, None);
+        base.apply(&wrong, base.mark().unwrap()).unwrap();
+        drop(base);
+        let found = fsck_files(&disk.devices(), &superblock());
+        assert!(found.len() == 2 && found.iter().all(|f| f.0.ends_with("belongs to no collection")), "{found:?}");
     }
 }

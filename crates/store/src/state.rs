@@ -340,11 +340,12 @@ impl Shared {
         if let Some(mut space) = self.space() {
             space.data -= self.free_in_snapshots.load(Ordering::Relaxed).min(space.data.saturating_sub(allocated));
             total = total.min(space.total);
-            available = if space.is_full { 0 } else { available.min(space.left(allocated)).min(total) };
+            available = available.min(space.left(allocated)).min(total);
         }
         // No data fits on the device for metadata, but it counts (Ceph: `BlueStore::_get_statfs_overall`).
         let db = self.devices.layout.db_space();
-        if self.devices.layout.is_fragmented() {
+        let waits_for_space = self.waits_for_space();
+        if waits_for_space || self.devices.layout.is_fragmented() {
             // Deletions go on, and make room.
             available = 0;
         }
@@ -356,6 +357,7 @@ impl Shared {
             internal_metadata: internal_metadata + db.used,
             omap_allocated: 0,
             compressed: data.compressed,
+            waits_for_space,
         }
     }
 
@@ -369,7 +371,7 @@ impl Shared {
 
     /// Whether commits or checkpoints wait until somebody else frees space on the file system.
     pub fn waits_for_space(&self) -> bool {
-        self.space().is_some_and(|space| space.is_full)
+        self.devices.volume.is_full()
     }
 
     /// Whether more of what the file system has left waits for a checkpoint than can be written now. [`Self::statfs`]
@@ -395,6 +397,13 @@ impl Shared {
     /// the reserve.
     pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
         self.spare_blocks_keeping(state, reserve(self.size) / 8)
+    }
+
+    /// The blocks that may be taken for work that can be left undone: not the last ones, of the store or of its file system.
+    pub fn spare_blocks_for_optional(&self, state: &State) -> u64 {
+        let used = state.alloc.lock().used_by_data() * BLOCK;
+        let on_volume = self.space().map_or(u64::MAX, |space| space.left(used) / BLOCK);
+        self.spare_blocks(state).min(on_volume).saturating_sub(reserve(self.size) / BLOCK)
     }
 
     fn spare_blocks_keeping(&self, state: &State, for_metadata: u64) -> u64 {

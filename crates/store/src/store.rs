@@ -268,9 +268,9 @@ impl Store {
         let devices = open_existing(dir, &superblock, Access::Write)?;
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         // Without it, older programs refuse shared blocks as damage instead of the format. So a full disk is no reason to
-        // keep the store closed.
+        // keep the store closed. On raw devices, this counts the start as well.
         if let Err(error) = store.reader.shared.devices.upgrade(&superblock, dir) {
-            tracing::warn!("{}: the format in `superblock` could not be raised: {error}", dir.display());
+            tracing::warn!("{}: its superblock could not be updated: {error}", dir.display());
             store.reader.shared.packer.forbid();
         }
         crate::cow::warn_if_on(dir);
@@ -472,9 +472,10 @@ impl Store {
         if full {
             state.freeze();
         }
+        // What is queued gets committed, even after a panic.
+        state.check();
         // Queued under the lock, so that transactions are logged in the order of their numbers.
         self.committer.enqueue(token, record, staged.direct);
-        state.check();
         Ok(())
     }
 
@@ -688,6 +689,26 @@ mod tests {
             failed
         });
         assert!(failures.count() > 2);
+    }
+
+    #[test]
+    fn after_the_loss_of_a_batch_that_a_checkpoint_has_in_part_later_transactions_are_replayed() {
+        let (coll, (disk, superblock, store)) = (Coll::Meta, empty_store());
+        let open = || Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap();
+        let touch = |n| Transaction { ops: vec![TxOp::Touch { coll, oid: object(n) }] };
+        store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }] }).unwrap();
+        store.submit(1, &touch(1)).unwrap();
+        store.reader.shared.write_state().freeze();
+        store.submit(2, &touch(2)).unwrap();
+        store.commit_step().unwrap();
+        drop(store);
+        disk.devices().wal.write_at(0, &[0; 4096]).unwrap();
+        let store = open();
+        store.submit(3, &touch(3)).unwrap();
+        store.commit_step().unwrap();
+        drop(store);
+        let store = open();
+        assert_eq!([1, 2, 3].map(|n| store.stat(coll, &object(n)).unwrap().is_some()), [true, false, true]);
     }
 
     #[test]

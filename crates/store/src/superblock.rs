@@ -37,6 +37,10 @@ pub enum SuperblockError {
     Io(#[from] io::Error),
     #[error("the store has format {0}, but this version reads format {FORMAT}: use the version that created it")]
     OtherFormat(String),
+    #[error(
+        "the store has format {0}, which this version does not read, or `superblock` is damaged: its checksum is wrong"
+    )]
+    OtherFormatOrDamaged(String),
     #[error("`superblock` is damaged: {0}")]
     Damaged(&'static str),
     #[error("another process uses this store (it holds the lock on `lock`)")]
@@ -80,13 +84,14 @@ impl Superblock {
         use SuperblockError::Damaged;
         let first = text.lines().next().unwrap_or_default();
         let format = first.strip_prefix(FIRST_LINE).ok_or(Damaged("its first line is wrong"))?.trim();
+        let body = verified_body(text);
         if !READABLE.iter().any(|readable| readable.to_string() == format) {
-            return Err(SuperblockError::OtherFormat(format.to_owned()));
+            return Err(match body {
+                Ok(_) => SuperblockError::OtherFormat(format.to_owned()),
+                Err(_) => SuperblockError::OtherFormatOrDamaged(format.to_owned()),
+            });
         }
-        let (body, crc) = text.rsplit_once("crc32c = ").ok_or(Damaged("its end is missing"))?;
-        if u32::from_str_radix(crc.trim(), 16) != Ok(crc32c(body.as_bytes())) {
-            return Err(Damaged("its checksum is wrong"));
-        }
+        let body = body?;
         let fields: SortedMap<_, _> = body.lines().filter_map(|l| l.split_once(" = ")).collect();
         let number = |name| fields.get(name).and_then(|v| v.parse().ok()).ok_or(Damaged("a size is missing"));
         let meta = fields.iter().filter_map(|(k, v)| Some((k.strip_prefix("meta.")?.to_owned(), (*v).to_owned())));
@@ -150,6 +155,13 @@ impl Superblock {
     }
 }
 
+/// The text before its checksum.
+fn verified_body(text: &str) -> Result<&str, SuperblockError> {
+    let (body, crc) = text.rsplit_once("crc32c = ").ok_or(SuperblockError::Damaged("its end is missing"))?;
+    let is_intact = u32::from_str_radix(crc.trim(), 16) == Ok(crc32c(body.as_bytes()));
+    is_intact.then_some(body).ok_or(SuperblockError::Damaged("its checksum is wrong"))
+}
+
 /// How long a killed process may keep the lock: one of its threads may still be waiting for the disk.
 pub(crate) const DYING: Duration = Duration::from_secs(2);
 pub(crate) const DYING_POLL: Duration = Duration::from_millis(20);
@@ -184,7 +196,10 @@ mod tests {
         assert!(matches!(Superblock::from_text(&text.replace("= 3", "= 4")), Err(SuperblockError::Damaged(_))));
         for format in ["1", "7", "60", ""] {
             let other = text.replace("format 6", &format!("format {format}"));
-            assert!(matches!(Superblock::from_text(&other), Err(SuperblockError::OtherFormat(_))), "{format}");
+            assert!(matches!(Superblock::from_text(&other), Err(SuperblockError::OtherFormatOrDamaged(_))), "{format}");
+            let body = other.split("crc32c").next().unwrap();
+            let intact = format!("{body}crc32c = {:08x}\n", crc32c(body.as_bytes()));
+            assert!(matches!(Superblock::from_text(&intact), Err(SuperblockError::OtherFormat(_))), "{format}");
         }
     }
 }

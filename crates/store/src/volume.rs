@@ -4,7 +4,7 @@
 //! write may find it full, and the store could not continue after an error. Therefore
 //!
 //! - a file `reserve` holds back space, which is released piece by piece for such writes;
-//! - once that is used up, writes wait until somebody frees space. Until then [`Volume::space`] reports none, so that
+//! - once that is used up, writes wait until somebody frees space. Until then the volume [is full](Volume::is_full), and
 //!   nothing more is accepted.
 
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
@@ -63,8 +63,6 @@ pub struct VolumeSpace {
     /// What its files occupy: object data, and metadata that is allocated in `kv` but not on the file system.
     pub data: u64,
     pub metadata_to_come: u64,
-    /// Writes are waiting for space.
-    pub is_full: bool,
 }
 
 impl VolumeSpace {
@@ -159,7 +157,6 @@ impl Volume {
             total: size,
             data,
             metadata_to_come: kv.len().saturating_sub(metadata),
-            is_full: self.waiting.load(Ordering::Relaxed) > 0,
         };
         if let Share::Shared(count) = &*locked(&self.share) {
             let (_, stores) = *match &mut known.stores {
@@ -173,6 +170,11 @@ impl Volume {
         Some(space)
     }
 
+    /// Whether writes are waiting for space.
+    pub fn is_full(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed) > 0
+    }
+
     fn wanted_reserve(&self, free: u64, size: u64) -> u64 {
         if free < PLENTY { (*locked(&self.reserve)).min(size / SMALL_PART) } else { 0 }
     }
@@ -183,7 +185,7 @@ impl Volume {
         let Ok((free, size)) = below.space() else { return };
         let (wanted, has) = (self.wanted_reserve(free, size), below.reserve());
         // Leaves some space free: a waiting write is about to need it.
-        if wanted > has && free / 2 > wanted - has && self.waiting.load(Ordering::Relaxed) == 0 {
+        if wanted > has && free / 2 > wanted - has && !self.is_full() {
             // If this fails, a later call tries again.
             let _ = below.set_reserve(wanted);
         }

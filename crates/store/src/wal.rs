@@ -31,7 +31,7 @@ use denc::{DecodeError, Decoder};
 
 use crate::aligned::AlignedBuf;
 use crate::crc::crc32c_of;
-use crate::device::{BlockDevice, READ_TRIES};
+use crate::device::{BlockDevice, read_repeatedly};
 use crate::kv::Mark;
 use crate::onode::BLOCK;
 use crate::record::Record;
@@ -251,19 +251,19 @@ impl Wal {
     /// The batch at `pos` if it is intact and starts with transaction `first`. Without it the log ends, so one wrong read
     /// must not decide that.
     fn read_batch(&self, pos: u64, first: u64) -> Result<Option<(Header, Bytes)>, WalError> {
-        let mut found = self.read_batch_once(pos, first);
-        for _ in 1..READ_TRIES {
-            if matches!(found, Ok(Some(_))) {
-                break;
-            }
+        let read = || self.read_batch_once(pos, first).map_err(Some)?.ok_or(None);
+        let drop_cached = || {
             let at = pos % self.file.ring;
             self.file.device.drop_cached(at, HEADER as u64);
             if let Ok(Some((header, _))) = self.read_header(pos) {
                 self.file.device.drop_cached(at, HEADER as u64 + u64::from(header.body_len));
             }
-            found = self.read_batch_once(pos, first);
+        };
+        match read_repeatedly(read, drop_cached) {
+            Ok(batch) => Ok(Some(batch)),
+            Err(None) => Ok(None),
+            Err(Some(e)) => Err(e),
         }
-        found
     }
 
     fn read_batch_once(&self, pos: u64, first: u64) -> Result<Option<(Header, Bytes)>, WalError> {
@@ -327,6 +327,18 @@ impl Wal {
 
     pub fn next_txn(&self) -> u64 {
         self.next_txn
+    }
+
+    /// Whether the header of the next batch is there, after a replay that did not find that batch intact.
+    pub fn ends_with_torn_batch(&self) -> bool {
+        let is_there =
+            |pos| matches!(self.read_header(pos), Ok(Some((header, _))) if header.first_txn == self.next_txn);
+        is_there(self.head) || is_there(self.head.next_multiple_of(self.file.ring))
+    }
+
+    /// Continues with this transaction. A checkpoint must record that before anything is appended.
+    pub fn skip_to(&mut self, txn: u64) {
+        self.next_txn = txn;
     }
 
     pub fn file(&self) -> Arc<LogFile> {

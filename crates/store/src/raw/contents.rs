@@ -7,10 +7,11 @@ use std::path::Path;
 use sorted::SortedMap;
 use types::Uuid;
 
-use crate::device::{BlockDevice, FileDevice};
+use crate::device::{Access, BlockDevice, FileDevice};
+use crate::raw::generation::{Outdated, outdated};
 use crate::raw::label::{self, AREA, Found, LOG_AT, Label, PLACES, Role};
 use crate::raw::{DeviceError, disk};
-use crate::superblock::SuperblockError;
+use crate::superblock::{Superblock, SuperblockError};
 
 /// Whom a device belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,17 +21,25 @@ pub struct Identity {
     pub role: Role,
     /// When the store was created, in seconds since 1970.
     pub created: u64,
+    generation: u64,
     /// The size that the store uses.
     pub size: u64,
     /// The metadata given when the store was created: `daemon` (such as `osd.3`), `fsid` (the cluster), …
     pub meta: SortedMap<String, String>,
 }
 
+impl Identity {
+    /// Whether this device is an old copy, given the main device of its store.
+    pub fn is_outdated(&self, main: &Self) -> bool {
+        outdated(main.generation, self.generation) == Some(Outdated::Other)
+    }
+}
+
 impl From<&Label> for Identity {
     fn from(label: &Label) -> Self {
         let created = label.created / 1_000_000_000;
-        let superblock = label.superblock.clone();
-        Self { uuid: superblock.uuid, role: label.role, created, size: superblock.size, meta: superblock.meta }
+        let Superblock { uuid, size, meta, .. } = label.superblock.clone();
+        Self { uuid, role: label.role, created, generation: label.generation, size, meta }
     }
 }
 
@@ -53,6 +62,8 @@ pub enum Contents {
     Store(Box<Identity>),
     /// A store of which the beginning was overwritten, by zeros or something unknown.
     OverwrittenStore(Box<Identity>),
+    /// A store beside whose superblock there is the signature of something else.
+    ReusedStore(Box<Identity>, &'static str),
     /// A store whose superblock cannot be read, and why.
     DamagedStore(String),
     /// A file system, a partition table, …
@@ -76,6 +87,9 @@ impl fmt::Display for Contents {
                 f,
                 "{identity}, of which the beginning was overwritten (`spirula store repair` restores its superblock)"
             ),
+            Self::ReusedStore(identity, what) => {
+                write!(f, "{what}, written over {identity} (if by mistake, `wipefs` removes its signature)")
+            }
             Self::DamagedStore(why) => write!(f, "a damaged store: {why}"),
             Self::Unknown(what) | Self::Other(what) => f.write_str(what),
         }
@@ -127,6 +141,12 @@ fn signature(device: &dyn BlockDevice) -> io::Result<Option<&'static str>> {
     Ok(None)
 }
 
+/// What else has been put on a device that has a superblock: a partition table or a RAID may leave the first bytes alone. A
+/// bad sector is no reason to think so.
+pub(super) fn reused_for(device: &dyn BlockDevice) -> Option<&'static str> {
+    signature(device).ok().flatten().filter(|what| *what != LOST_LOG)
+}
+
 /// What a device without a known signature holds. Somebody may miss even unknown data, such as an encrypted volume.
 fn without_signature(device: &dyn BlockDevice) -> io::Result<Contents> {
     let mut bytes = vec![0; MARGIN.min(device.len()) as usize];
@@ -147,7 +167,11 @@ fn without_signature(device: &dyn BlockDevice) -> io::Result<Contents> {
 pub fn of(device: &dyn BlockDevice) -> io::Result<Contents> {
     let label = label::read(device);
     if let Ok(Found::Label(label)) = &label {
-        return Ok(Contents::Store(Box::new((&**label).into())));
+        let identity = Box::new((&**label).into());
+        return Ok(match reused_for(device) {
+            Some(what) => Contents::ReusedStore(identity, what),
+            None => Contents::Store(identity),
+        });
     }
     let has_copy = matches!(label, Ok(Found::Overwritten(_)));
     if let Some(what) = signature(device)?.filter(|what| !has_copy || *what != LOST_LOG) {
@@ -178,12 +202,20 @@ pub fn identify(path: &Path) -> Option<Identity> {
     }
 }
 
+/// Checks that nobody has a device open for itself.
+///
+/// # Errors
+/// It is in use, or missing.
+pub fn check_not_in_use(path: &Path) -> Result<(), DeviceError> {
+    disk::open_exclusively(path, Access::Read).map(drop)
+}
+
 /// Destroys what a device holds: overwrites all places where a store or something else could be recognized.
 ///
 /// # Errors
 /// It is in use, or cannot be written.
 pub fn wipe(path: &Path) -> Result<(), DeviceError> {
-    let device = FileDevice::open_disk(path, crate::device::Access::Write)?;
+    let device = FileDevice::open_disk(path, Access::Write)?;
     let wipe = || -> io::Result<()> {
         // A store uses only whole blocks, but a partition table also the last sectors.
         let len = super::disk::len(&std::fs::File::open(path)?)?;

@@ -74,6 +74,8 @@ pub struct Label {
     pub created: u64,
     /// How often it was written.
     pub written: u64,
+    /// Grows with each start, on all devices of a store; 0 if unknown. See [`crate::raw::generation`].
+    pub generation: u64,
     /// Which devices the store has besides the main one.
     pub others: Vec<Role>,
     /// Only on the main device.
@@ -88,6 +90,9 @@ impl Label {
             ("written".to_owned(), self.written.to_string()),
         ]
         .into();
+        if self.generation > 0 {
+            fields.insert("generation".to_owned(), self.generation.to_string());
+        }
         let others: Vec<_> = self.others.iter().map(|role| role.link()).collect();
         fields.insert("other_devices".to_owned(), others.join(" "));
         if self.role == Role::Block {
@@ -113,6 +118,7 @@ impl Label {
             role: role(field("device")?)?,
             created: number("created")?,
             written: number("written")?,
+            generation: if fields.contains_key("generation") { number("generation")? } else { 0 },
             others: field("other_devices")?.split_whitespace().map(role).collect::<Result<_, _>>()?,
             kv: KvSpace::default(),
             superblock,
@@ -267,7 +273,7 @@ mod tests {
         let pieces = [(0, Role::Db, 7000), (16, Role::Block, 9000), (32, Role::Block, 8000), (48, Role::Db, 8000)];
         let pieces = pieces.map(|(at, on, first)| piece(at, on, first)).into();
         let kv = KvSpace { len: 1 << 20, segment: 16, pieces };
-        Label { superblock, role: Role::Block, created: 5, written: 1, others: vec![Role::Db], kv }
+        Label { superblock, role: Role::Block, created: 5, written: 1, generation: 3, others: vec![Role::Db], kv }
     }
 
     fn found(device: &SimDevice) -> u64 {

@@ -11,6 +11,7 @@
 mod contents;
 mod discard;
 pub mod disk;
+pub mod generation;
 mod label;
 mod log;
 mod replay;
@@ -27,7 +28,7 @@ use os::DeviceSpace;
 use sorted::SortedMap;
 use types::Uuid;
 
-pub use contents::{Contents, Identity, contents, identify, wipe};
+pub use contents::{Contents, Identity, check_not_in_use, contents, identify, wipe};
 pub use label::Role;
 pub use replay::{share_during_repair, share_during_replay};
 pub use segments::{Segments, claim};
@@ -37,6 +38,7 @@ use crate::alloc::Allocator;
 use crate::device::{Access, BlockDevice, Devices, FileDevice, Layout};
 use crate::kv;
 use crate::onode::BLOCK;
+use crate::raw::generation::{Outdated, outdated};
 use crate::raw::label::{Found, KvSpace, LOG_AT, Label};
 use crate::store::{Geometry, OpenError};
 use crate::superblock::{Superblock, SuperblockError};
@@ -59,6 +61,10 @@ pub enum DeviceError {
     Occupied { device: String, contents: Contents },
     #[error("{device} holds {contents}, not this store's `{role}`; nothing was changed")]
     OtherContents { device: String, contents: Contents, role: &'static str },
+    #[error(
+        "{device} is an outdated copy of this store's `{role}`: link the current one (`ln -sfn`); nothing was changed"
+    )]
+    Outdated { device: String, role: &'static str },
     #[error("the store has a device `{0}`, but its folder has no link to it")]
     NoLink(&'static str),
     #[error("the store's folder has a link `{0}`, but the store has no such device: remove the link")]
@@ -120,6 +126,10 @@ impl Disks {
         self.0.iter().find(|(r, ..)| *r == role).map(|(.., device)| device)
     }
 
+    fn name(&self, role: Role) -> String {
+        self.0.iter().find(|(r, ..)| *r == role).map(|(_, name, _)| name.clone()).unwrap_or_default()
+    }
+
     fn block(&self) -> Arc<dyn BlockDevice> {
         self.get(Role::Block).expect("each store has one").clone()
     }
@@ -131,8 +141,8 @@ impl Disks {
     }
 
     /// Refuses devices that are too small or hold anything, except for what an interrupted attempt to create the same
-    /// store left behind.
-    fn check_unused(&self, uuid: Uuid, was_interrupted: bool) -> Result<(), DeviceError> {
+    /// store left behind on the devices that it had `begun` with.
+    fn check_unused(&self, uuid: Uuid, was_interrupted: bool, begun: &[Role]) -> Result<(), DeviceError> {
         for (role, name, device) in &self.0 {
             let (device_name, size) = (name.clone(), device.len());
             if size < SIZE_MIN {
@@ -142,7 +152,7 @@ impl Disks {
                 contents::of(&**device).map_err(|source| DeviceError::Io { device: name.clone(), source })?;
             match &contents {
                 Contents::Nothing => {}
-                Contents::DataAtEnd if was_interrupted => {}
+                Contents::DataAtEnd if was_interrupted && begun.contains(role) => {}
                 Contents::Store(old)
                     if was_interrupted && *role != Role::Block && (old.uuid, old.role) == (uuid, *role) => {}
                 _ => return Err(DeviceError::Occupied { device: device_name, contents }),
@@ -162,7 +172,15 @@ impl Disks {
         let others: Vec<Role> = self.0.iter().map(|(role, ..)| *role).filter(|role| *role != Role::Block).collect();
         let label = |role: Role, device: &dyn BlockDevice| {
             let superblock = Superblock { uuid, size: device.len(), wal_ring: ring, meta: meta.clone() };
-            Label { superblock, role, created, written: 0, others: others.clone(), kv: KvSpace::default() }
+            Label {
+                superblock,
+                role,
+                created,
+                written: 0,
+                generation: 0,
+                others: others.clone(),
+                kv: KvSpace::default(),
+            }
         };
         self.0.iter().for_each(|(.., device)| discard::all(&**device));
         // What an earlier store with the same UUID logged must not be replayed.
@@ -193,7 +211,11 @@ impl Disks {
             main.is_none_or(|main| (main.created, main.superblock.uuid) == (label.created, label.superblock.uuid))
         };
         let label = match label::read(&**device)? {
-            Found::Label(label) if label.role == role && is_ours(&label) => *label,
+            Found::Label(label)
+                if label.role == role && is_ours(&label) && contents::reused_for(&**device).is_none() =>
+            {
+                *label
+            }
             _ => return Err(other(contents::of(&**device)?).into()),
         };
         let (was, size) = (label.superblock.size, device.len());
@@ -212,14 +234,19 @@ impl Disks {
         let mut db = None;
         for role in &main.others {
             let label = self.label(*role, Some(&main))?;
+            if let Some(which) = outdated(main.generation, label.generation) {
+                let role = if which == Outdated::Main { Role::Block } else { *role };
+                return Err(DeviceError::Outdated { device: self.name(role), role: role.link() }.into());
+            }
             if *role == Role::Db {
                 db = self.get(Role::Db).cloned().zip(Some(label));
             }
         }
         let (superblock, block) = (main.superblock.clone(), self.block());
         let db = db.as_ref().map(|(device, label)| (device.clone(), label));
-        let wal = self.get(Role::Wal).map(|wal| DeviceSpace { size: wal.len(), used: LOG_AT + superblock.wal_ring });
-        let segments = Arc::new(Segments::new(block.clone(), db, main, true)?.with_wal_space(wal));
+        let wal_space = |wal: &dyn BlockDevice| DeviceSpace { size: wal.len(), used: LOG_AT + superblock.wal_ring };
+        let wal = self.get(Role::Wal).map(|wal| (wal.clone(), wal_space(&**wal)));
+        let segments = Arc::new(Segments::new(block.clone(), db, main, true)?.with_wal(wal));
         let devices = Devices {
             block,
             wal: Arc::new(log::LogDevice::new(self.log().clone(), LOG_AT, superblock.wal_ring)),
@@ -298,11 +325,26 @@ pub fn read_superblock(dir: &Path) -> Result<Superblock, SuperblockError> {
 /// Restores superblocks at the beginning of devices from their copies, if nothing that is known has taken their place.
 /// Returns what was done.
 pub fn restore_superblock(dir: &Path, dry_run: bool) -> Result<Option<String>, OpenError> {
-    let mut names = Vec::new();
-    for (_, name, device) in open_linked(dir, Access::Write)?.0 {
-        if !matches!(contents::of(&*device)?, Contents::OverwrittenStore(_)) {
-            continue;
+    let (mut stores, mut overwritten) = (Vec::new(), Vec::new());
+    for (role, name, device) in open_linked(dir, Access::Write)?.0 {
+        match contents::of(&*device)? {
+            Contents::Store(found) => stores.push(found),
+            Contents::OverwrittenStore(found) => overwritten.push((role, name, device, found)),
+            _ => {}
         }
+    }
+    // A wrong link may lead to a disk that another store had once, and that is used otherwise now.
+    let ours = stores.iter().chain(overwritten.iter().map(|(.., found)| found)).map(|of| (of.uuid, of.created)).next();
+    let named: Option<Uuid> = fs::read_to_string(dir.join("uuid")).ok().and_then(|text| text.trim().parse().ok());
+    let foreign = overwritten.iter().find(|(role, .., of)| {
+        of.role != *role || Some((of.uuid, of.created)) != ours || named.is_some_and(|uuid| uuid != of.uuid)
+    });
+    if let Some((role, name, ..)) = foreign {
+        let contents = Contents::Unknown("remains of another store");
+        return Err(DeviceError::OtherContents { device: name.clone(), contents, role: role.link() }.into());
+    }
+    let mut names = Vec::new();
+    for (_, name, device, _) in overwritten {
         if let Found::Overwritten(mut label) = label::read(&*device)?
             && !dry_run
         {
@@ -336,7 +378,9 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
     // The superblock of the main device is written last. If that device is only missing, the others hold data.
     let main = linked(dir).into_iter().find(|(role, _)| *role == Role::Block);
     let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));
-    disks.check_unused(uuid, was_interrupted)?;
+    let real = |path: &Path| path.canonicalize().ok();
+    let begun = paths.all().filter(|(role, path)| real(path) == real(&dir.join(role.link())));
+    disks.check_unused(uuid, was_interrupted, &begun.map(|(role, _)| role).collect::<Vec<_>>())?;
     for (role, _) in linked(dir) {
         fs::remove_file(dir.join(role.link()))?;
     }

@@ -22,7 +22,7 @@ use crate::device::BlockDevice;
 use crate::onode::BLOCK;
 use crate::raw::discard::Discards;
 use crate::raw::label::{KvSpace, Label, PLACES, Piece, Role};
-use crate::raw::{label, space::SharedAllocator};
+use crate::raw::{disk, label, space::SharedAllocator};
 
 /// How much is written at once when a segment is filled with zeros.
 const ZEROS: usize = 1 << 20;
@@ -71,7 +71,8 @@ pub struct Segments {
     is_crowded: AtomicBool,
     /// The free blocks of `db`.
     db_space: Option<SharedAllocator>,
-    wal_space: Option<DeviceSpace>,
+    /// The device that only has the log.
+    wal: Option<(Arc<dyn BlockDevice>, DeviceSpace)>,
     /// The free blocks of `block`; `None` while the store opens and does not know them yet.
     block_space: Mutex<Option<SharedAllocator>>,
     /// What to discard, if the device is to be told.
@@ -111,7 +112,7 @@ impl Segments {
             segment: kv.segment,
             fixed: fixed(&label),
             db_space: db.as_ref().map(space_of).transpose()?,
-            wal_space: None,
+            wal: None,
             db: db.map(|(device, _)| device),
             block,
             map: RwLock::new(Map::new(kv, !complete)),
@@ -195,13 +196,36 @@ impl Segments {
 
     /// The same for the device that only has the log.
     pub fn wal_space(&self) -> Option<DeviceSpace> {
-        self.wal_space
+        self.wal.as_ref().map(|(_, space)| *space)
     }
 
     /// Says that the log has a device of its own.
     #[must_use]
-    pub fn with_wal_space(self, wal_space: Option<DeviceSpace>) -> Self {
-        Self { wal_space, ..self }
+    pub fn with_wal(self, wal: Option<(Arc<dyn BlockDevice>, DeviceSpace)>) -> Self {
+        Self { wal, ..self }
+    }
+
+    /// The store's devices, the main one first.
+    pub fn devices(&self) -> impl Iterator<Item = (Role, &dyn BlockDevice)> {
+        let wal = self.wal.iter().map(|(wal, _)| (Role::Wal, &**wal));
+        [(Role::Block, &*self.block)].into_iter().chain(wal).chain(self.db.iter().map(|db| (Role::Db, &**db)))
+    }
+
+    /// Checks that no device has shrunk since the store was opened. Otherwise that would show only as damage, and perhaps
+    /// much later.
+    pub fn check_sizes(&self) -> Result<(), String> {
+        for (role, device) in self.devices() {
+            let (was, size) = (device.len(), device.file().and_then(|file| disk::len(file).ok()));
+            if let Some(size) = size.filter(|size| *size < was) {
+                return Err(format!("`{}` has {size} bytes instead of {was}: give it its size back", role.link()));
+            }
+        }
+        Ok(())
+    }
+
+    /// That of the main device.
+    pub fn generation(&self) -> u64 {
+        locked(&self.label).generation
     }
 
     /// Whether the list of segments is so long that metadata should not grow any more.

@@ -13,7 +13,6 @@ use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
 use crate::pack::{Packed, PackedExtent};
 use crate::read::{Source, copy_piece};
 use crate::record::Piece;
-use crate::state::reserve;
 
 impl Stage<'_> {
     /// Stores what of a write is compressed, and the rest of the data before it. The caller writes `pieces`, and what
@@ -132,8 +131,8 @@ impl Stage<'_> {
             };
             let rest: Vec<(u64, u64)> = chunk.blocks_in(&extent).filter_map(place).collect();
             // Nobody has counted these blocks when the write was admitted, and a snapshot may keep the extent.
-            let spare = self.shared.spare_blocks(self.state).saturating_sub(reserve(self.shared.size) / BLOCK);
-            if !rest.is_empty() && rest.len() as u64 <= extent.stored_blocks().min(spare) {
+            let spare = || self.shared.spare_blocks_for_optional(self.state);
+            if (1..=extent.stored_blocks()).contains(&(rest.len() as u64)) && rest.len() as u64 <= spare() {
                 self.unpack_rest(onode, &extent, &rest)?;
             }
         }

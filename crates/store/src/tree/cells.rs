@@ -6,7 +6,7 @@ use std::ops::Range;
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 
 use crate::crc::crc32c;
-use crate::device::{BlockDevice, READ_TRIES};
+use crate::device::{BlockDevice, read_repeatedly};
 
 pub const CELL: u64 = 64 << 10;
 
@@ -48,16 +48,12 @@ impl Blob {
 
     /// Reads a part that has this checksum, or says why that is impossible.
     pub fn read_verified(self, device: &dyn BlockDevice, part: Range<u64>, crc: u32) -> Result<Vec<u8>, String> {
-        let mut why = String::new();
-        for _ in 0..READ_TRIES {
-            match self.read(device, part.clone()) {
-                Ok(found) if crc32c(&found) == crc => return Ok(found),
-                Ok(_) => why = "does not match its checksum".to_owned(),
-                Err(e) => why = format!("cannot be read: {e}"),
-            }
-            device.drop_cached(u64::from(self.cell) * CELL + part.start, part.end - part.start);
-        }
-        Err(why)
+        let read = || match self.read(device, part.clone()) {
+            Ok(found) if crc32c(&found) == crc => Ok(found),
+            Ok(_) => Err("does not match its checksum".to_owned()),
+            Err(e) => Err(format!("cannot be read: {e}")),
+        };
+        read_repeatedly(read, || device.drop_cached(u64::from(self.cell) * CELL + part.start, part.end - part.start))
     }
 }
 

@@ -50,7 +50,7 @@ use self::storage::Storage;
 use self::version::{Older, Phase, Run, Slice, Version, View};
 use crate::bitmap::Bitmap;
 use crate::crc::crc32c;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, read_repeatedly};
 use crate::kv::{KvBase, KvError, Mark, Row, Rows, Table, Wait};
 use crate::overlay::Overlay;
 use crate::space::Space;
@@ -145,12 +145,24 @@ fn read_headers(device: &dyn BlockDevice) -> io::Result<Vec<u8>> {
     let mut all = vec![0; device.len().min(2 * SLOT) as usize];
     for (at, header) in (0..).step_by(SLOT as usize).zip(all.chunks_mut(SLOT as usize)) {
         let pages = (at..).step_by(PAGE).zip(header.chunks_mut(PAGE));
-        let read: Vec<_> = pages.map(|(at, page)| device.read_at(at, page).inspect_err(|_| page.fill(0))).collect();
+        let read: Vec<_> = pages.map(|(at, page)| read_header_page(device, at, page)).collect();
         if read.iter().all(Result::is_err) {
             read.into_iter().collect::<io::Result<()>>()?;
         }
     }
     Ok(all)
+}
+
+/// One wrong read must not make the header before count, so a page that is none is read again.
+fn read_header_page(device: &dyn BlockDevice, at: u64, page: &mut [u8]) -> io::Result<()> {
+    let read = || {
+        device.read_at(at, page).inspect_err(|_| page.fill(0)).map_err(Some)?;
+        decode_header(page).map(drop).map_err(|_| None)
+    };
+    match read_repeatedly(read, || device.drop_cached(at, PAGE as u64)) {
+        Err(Some(e)) => Err(e),
+        Ok(()) | Err(None) => Ok(()),
+    }
 }
 
 /// Whether the device has a tree.

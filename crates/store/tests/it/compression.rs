@@ -265,6 +265,32 @@ fn cutting_shared_extents_does_not_use_up_the_reserve() {
 }
 
 #[test]
+fn cutting_shared_extents_takes_nothing_of_a_full_file_system() {
+    let (disk, file_system) = SimDisk::within(48 * MIB);
+    let store = compressing(&disk);
+    store.submit(0, &first_txn()).unwrap();
+    change(&store, vec![write(0, 0, &text(1, MIB)), clone(0, 1)]);
+    file_system.set_used_by_others(u64::MAX);
+    let before = space(&store).allocated;
+    for extent in 0..16 {
+        change(&store, vec![TxOp::Zero { coll: pg(0), oid: object(0), off: extent * 16 * BLOCK, len: 14 * BLOCK }]);
+    }
+    assert_eq!(space(&store).allocated, before);
+}
+
+#[test]
+fn an_extent_of_which_some_blocks_were_overwritten_counts_once_for_a_read_that_must_not_wait() {
+    let (_disk, store) = new_store();
+    let data = text(1, 16 * BLOCK);
+    change(&store, vec![write(0, 0, &data)]);
+    change(&store, [2, 4, 6].map(|i| write(0, i * BLOCK, &data.slice((i * BLOCK) as usize..).slice(..4096))).into());
+    assert_eq!(space(&store).compressed.original, 13 * BLOCK);
+    // Loads its metadata.
+    read(&store, 0);
+    assert!(store.try_read(pg(0), &object(0), 0, MIB).is_some_and(|read| read.unwrap().unwrap() == data));
+}
+
+#[test]
 fn a_full_disk_takes_compressed_data_until_it_is_full_and_lets_it_go_again() {
     let (disk, store) = new_store();
     let (mut n, data) = (0, text(1, MIB));

@@ -58,6 +58,16 @@ fn a_damaged_last_batch_is_a_torn_tail() {
 }
 
 #[test]
+fn a_torn_batch_never_counts_later() {
+    let disk = disk_with(3);
+    let at = find(&*disk.wal, &[3; 4096]) + 99;
+    for _ in 0..2 {
+        disk.wal.flip_bits(at, 4);
+        assert!(open(&disk).unwrap().stat(COLL, &object(2)).unwrap().is_none());
+    }
+}
+
+#[test]
 fn a_last_batch_that_was_read_wrongly_once_is_not_lost() {
     // Its header is in the first of these pages, or in the one before.
     for offset in [-1, 0, 1] {
@@ -65,6 +75,14 @@ fn a_last_batch_that_was_read_wrongly_once_is_not_lost() {
         disk.wal.misread((find(&*disk.wal, &[3; 4096]) / 4096).strict_add_signed(offset));
         assert!(open(&disk).unwrap().stat(COLL, &object(2)).unwrap().is_some());
     }
+}
+
+#[test]
+fn metadata_that_was_read_wrongly_once_keeps_no_store_closed() {
+    let disk = disk_with(3);
+    open(&disk).unwrap().close().unwrap();
+    disk.kv.misread_everything();
+    assert!(open(&disk).unwrap().stat(COLL, &object(2)).unwrap().is_some());
 }
 
 #[test]

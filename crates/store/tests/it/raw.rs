@@ -150,7 +150,9 @@ fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line()
     std::os::unix::fs::symlink(&device, other.join("block")).unwrap();
     let refused = error(Store::open_unthreaded(&other, Options::default()));
     assert!(refused.contains("osd.1.disk is in use"), "{refused}");
+    assert!(store::check_not_in_use(&device).is_err());
     drop(store);
+    store::check_not_in_use(&device).unwrap();
 
     let whole = fs::read(&device).unwrap();
     File::options().write(true).open(&device).unwrap().set_len(90 * MIB).unwrap();
@@ -174,6 +176,78 @@ fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line()
         refused.contains("osd.1.disk holds the store of osd.1 of cluster f (`block`), not this store's `block.db`"),
         "{refused}"
     );
+}
+
+#[test]
+fn a_store_ends_when_a_device_shrinks_under_it() {
+    let lab = Lab::new("shrinks");
+    let (report, events) = std::sync::mpsc::channel();
+    let _store = Store::open(&lab.store("osd.1"), options(), move |event| drop(report.send(event))).unwrap();
+    lab.device("osd.1.disk", 90 * MIB);
+    let event = format!("{:?}", events.recv_timeout(std::time::Duration::from_secs(20)));
+    assert!(event.contains("a device has shrunk: `block` has 94371840 bytes instead of 104857600"), "{event}");
+}
+
+#[test]
+fn an_outdated_copy_of_any_device_is_refused_and_the_current_one_still_works() {
+    let lab = Lab::new("outdated");
+    let [block, db, wal] = ["block", "block.db", "block.wal"].map(|name| lab.device(name, 64 * MIB));
+    let dir = lab.mkfs("osd.1", &DevicePaths { block, db: Some(db), wal: Some(wal) }).unwrap();
+    let open = || Store::open_unthreaded(&dir, Options::default());
+    let link = |name: &str, to: &str| {
+        fs::remove_file(dir.join(name)).unwrap();
+        std::os::unix::fs::symlink(lab.path(to), dir.join(name)).unwrap();
+    };
+    open().unwrap();
+    for name in ["block", "block.db", "block.wal"] {
+        fs::copy(lab.path(name), lab.path("copy")).unwrap();
+        open().unwrap();
+        link(name, "copy");
+        let refused = error(open());
+        assert!(refused.contains(&format!("copy is an outdated copy of this store's `{name}`")), "{refused}");
+        link(name, name);
+    }
+    assert_eq!(fsck(&dir), []);
+}
+
+#[test]
+fn a_device_that_was_reused_without_touching_its_first_bytes_stays_as_it_is() {
+    let lab = Lab::new("reused");
+    let (dir, device) = (lab.store("osd.1"), lab.path("osd.1.disk"));
+    overwrite(&device, 4096, b"\xfc\x4e\x2b\xa9");
+    let refused = error(Store::open_unthreaded(&dir, Options::default()));
+    assert!(refused.contains("holds a member of a RAID, written over the store of osd.1"), "{refused}");
+    assert_eq!(identify(&device), None);
+}
+
+#[test]
+fn a_repair_restores_no_superblock_of_another_store() {
+    let lab = Lab::new("foreign");
+    let [dir, _] = ["osd.1", "osd.10"].map(|osd| {
+        let db = Some(lab.device(&format!("{osd}.db"), 64 * MIB));
+        lab.mkfs(osd, &DevicePaths { db, ..on(lab.device(&format!("{osd}.disk"), 64 * MIB)) }).unwrap()
+    });
+    fs::rename(lab.path("osd.10.db"), lab.path("osd.1.db")).unwrap();
+    overwrite(&lab.path("osd.1.db"), 0, b"somebody's data");
+    let refused = types::error_chain(&store::repair(&dir, false).unwrap_err());
+    assert!(refused.contains("osd.1.db holds remains of another store"), "{refused}");
+    assert!(fs::read(lab.path("osd.1.db")).unwrap().starts_with(b"somebody's data"));
+    // With a single device, only the folder can tell.
+    let single = lab.store("osd.100");
+    fs::write(single.join("uuid"), Uuid::from_random([77; 16]).to_string()).unwrap();
+    overwrite(&lab.path("osd.100.disk"), 0, b"somebody's data");
+    assert!(store::repair(&single, false).is_err());
+}
+
+#[test]
+fn mkfs_takes_data_at_the_end_only_of_the_device_that_it_had_begun_with() {
+    let lab = Lab::new("begun");
+    lab.store("osd.1");
+    let (old, other) = (lab.path("osd.1.disk"), lab.device("other", 100 * MIB));
+    store::wipe(&old).unwrap();
+    [&old, &other].iter().for_each(|device| overwrite(device, 100 * MIB - 1, b"x"));
+    assert!(lab.mkfs("osd.1", &on(other)).unwrap_err().contains("unknown data"));
+    lab.mkfs("osd.1", &on(old)).unwrap();
 }
 
 #[test]
