@@ -13,6 +13,10 @@ use node::{Level, Now, Token};
 use crate::Osd;
 use crate::context::Cx;
 
+/// What follows an OSD's name in the cluster log when its disk begins to hang, and when it is back. `explain` looks for it.
+const DISK_HANGS: &str = ": its disk has not answered for ";
+const DISK_ANSWERS: &str = ": its disk answers again";
+
 /// Averages are over this period.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Without a tick for this long, the daemon itself did not run: what was measured says nothing about the disk.
@@ -75,6 +79,7 @@ pub(crate) struct DiskLatency {
     prefetch: Option<(Token, Duration)>,
     window_ends: Duration,
     ticked_at: Duration,
+    stall_counted_at: Duration,
     warned_at: Option<Duration>,
     /// The OSD answers no pings, and does not boot.
     pub hangs: bool,
@@ -113,9 +118,10 @@ impl DiskLatency {
         [self.writes.total, self.reads.total]
     }
 
-    /// For how long writes or reads have made no progress. To be called before [`Self::tick`].
+    /// For how long writes or reads have made no progress. To be called about once a second.
     fn count_stall(&mut self, now: Duration, has_writes: bool) -> Duration {
-        let passed = Some(now.saturating_sub(self.ticked_at)).filter(|passed| *passed <= SUSPENDED).unwrap_or_default();
+        let passed = now.saturating_sub(std::mem::replace(&mut self.stall_counted_at, now));
+        let passed = if passed <= SUSPENDED { passed } else { Duration::ZERO };
         let has_reads = self.reads.measured.is_some();
         for (kind, is_pending) in [(&mut self.writes, has_writes), (&mut self.reads, has_reads)] {
             kind.stalled_for = if is_pending { kind.stalled_for + passed } else { Duration::ZERO };
@@ -165,7 +171,7 @@ impl Osd {
     /// Decides whether the disk hangs. Writes that wait for space do not count: the OSD is reported as full, and serves reads.
     pub(crate) fn notice_hanging_disk(&mut self, cx: &mut Cx) {
         let (me, limit) = (self.setup.whoami, self.cfg.u64("osd_op_thread_timeout"));
-        let has_writes = !self.submitted.is_empty() && cx.store.statfs().available > 0;
+        let has_writes = !self.submitted.is_empty() && !cx.store.statfs().waits_for_space;
         let stalled_for = self.disk_latency.count_stall(cx.now.mono, has_writes);
         let hangs = limit > 0 && stalled_for.as_secs() >= limit;
         if hangs == std::mem::replace(&mut self.disk_latency.hangs, hangs) {
@@ -173,13 +179,13 @@ impl Osd {
         }
         if hangs {
             let text = format!(
-                "osd.{me}: its disk has not answered for {limit} s, so the OSD answers no heartbeats and will be marked \
+                "osd.{me}{DISK_HANGS}{limit} s, so the OSD answers no heartbeats and will be marked \
                  down; it returns when the disk does. Check the disk (`dmesg`)"
             );
             cx.log(Level::Warn, text.clone());
-            self.cluster_log.warn(cx.now, text);
+            self.cluster_log.add(cx.now, Level::Error, text);
         } else {
-            self.cluster_log.add(cx.now, Level::Info, format!("osd.{me}: its disk answers again"));
+            self.cluster_log.add(cx.now, Level::Info, format!("osd.{me}{DISK_ANSWERS}"));
         }
     }
 }
@@ -255,11 +261,8 @@ mod tests {
     #[test]
     fn a_stall_ends_with_any_completion_and_does_not_grow_while_the_daemon_is_suspended() {
         let mut d = DiskLatency::default();
-        let stall_at = |d: &mut DiskLatency, at: u64, has_writes| {
-            let stall = d.count_stall(Duration::from_secs(at), has_writes);
-            d.tick(Duration::from_secs(at));
-            stall.as_secs()
-        };
+        let stall_at =
+            |d: &mut DiskLatency, at, has_writes| d.count_stall(Duration::from_secs(at), has_writes).as_secs();
         d.read_submitted(Token(1), s(0.0));
         assert_eq!([1, 2].map(|at| stall_at(&mut d, at, false)), [1, 2]);
         d.read_done(Token(2), s(2.0));

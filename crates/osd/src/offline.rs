@@ -40,7 +40,7 @@ pub enum Refusal {
     )]
     TooOld { theirs: Epoch, oldest: Epoch, whoami: i32 },
     #[error(
-        "pool '{pool}' had {then} PGs when the PG was exported at epoch {at}, but has {now} at epoch {epoch}, and a copy cannot be split or merged: run `ceph osd pool set {pool} pg_num {then}`, wait until the cluster has done that, stop the OSD and import again"
+        "pool '{pool}' had {then} PGs when the PG was exported at epoch {at}, but has {now} at epoch {epoch}, and a copy cannot be split or merged: start the OSD that it came from instead, or import it into one that was stopped before epoch {epoch}"
     )]
     PgNum { pool: String, then: u32, at: Epoch, now: u32, epoch: Epoch },
     #[error("the map in the file does not decode: {0}")]

@@ -133,7 +133,11 @@ fn downtime(f: &Facts, osd: OsdId) -> String {
     });
     let notes: Vec<&str> = process.into_iter().chain((facts.weight == 0.0).then_some("marked out")).collect();
     let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
-    let why = f.store_error(osd).map(|why| format!(", because its store failed: {why}")).unwrap_or_default();
+    let why = match f.store_error(osd) {
+        Some(why) => format!(", because its store failed: {why}"),
+        None if f.has_hanging_disk(osd) => ", because its disk does not answer".to_owned(),
+        None => String::new(),
+    };
     format!("osd.{osd} {down}{notes}{why}")
 }
 
@@ -180,6 +184,14 @@ fn start_osds(f: &Facts, osds: &[OsdId], then: &str) -> Vec<Advice> {
             Command::allow_up(*osd),
             format!("lets osd.{osd} rejoin: it is running, and only its own noup flag keeps it out"),
             safety::start_osd(),
+        ),
+        _ if f.has_hanging_disk(*osd) => Advice::new(
+            Command::manual("dmesg -T | tail -50"),
+            format!(
+                "on {}, may show why the disk of osd.{osd} hangs; if the OSD still runs, it returns when the disk answers",
+                f.host_of(*osd)
+            ),
+            Safety::Yes("it only reads".into()),
         ),
         _ if f.hanging.contains_key(&name(osd)) => {
             not_answering::wake(&name(osd), f.hanging[&name(osd)], safety::stop(f, *osd))

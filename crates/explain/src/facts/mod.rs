@@ -74,6 +74,12 @@ pub const STORE_FAILED: &str = ": the store failed, no more writes are acknowled
 /// An OSD whose store has failed is down after this time at the latest.
 const SHUTDOWN_SECS: u64 = 60;
 
+/// What an OSD logs after its name when its disk begins to hang, and when it is back.
+const DISK_HANGS: &str = ": its disk has not answered for ";
+const DISK_ANSWERS: &str = ": its disk answers again";
+/// An OSD whose disk hangs is down after this time at the latest, even if too few others are left to report it (`mon_osd_report_timeout`).
+const HANG_SECS: u64 = 16 * 60;
+
 /// The lines of the cluster log, with their times.
 fn log_lines(log: &Value) -> Vec<(u64, String)> {
     let lines = log.as_array().into_iter().flatten();
@@ -85,6 +91,23 @@ fn store_error(line: &str) -> Option<(OsdId, String)> {
     let (osd, why) = line.strip_prefix("osd.")?.split_once(STORE_FAILED)?;
     let why = why.split(". ").next().unwrap_or(why);
     Some((osd.parse().ok()?, why.to_owned()))
+}
+
+/// Since when the disks of OSDs hang, unless they have answered or failed since, or their OSDs have booted.
+fn hanging_disks(mut lines: Vec<&(u64, String)>) -> SortedMap<OsdId, u64> {
+    lines.sort_by_key(|(at, _)| *at);
+    let mut since = SortedMap::new();
+    for (at, line) in lines {
+        let Some(osd) = line.strip_prefix("osd.").and_then(|rest| rest.split([':', ' ']).next()?.parse().ok()) else {
+            continue;
+        };
+        if line.contains(DISK_HANGS) {
+            since.insert(osd, *at);
+        } else if line.ends_with(DISK_ANSWERS) || line.ends_with(" boot") || line.contains(STORE_FAILED) {
+            since.remove(&osd);
+        }
+    }
+    since
 }
 
 /// See the file's documentation.
@@ -118,6 +141,8 @@ pub struct Facts {
     pub log: Vec<(u64, String)>,
     /// Why the stores of OSDs failed last, and when.
     pub store_errors: SortedMap<OsdId, (u64, String)>,
+    /// Since when the disks of OSDs hang.
+    pub hanging_disks: SortedMap<OsdId, u64>,
     pub recovering_objects_per_sec: u64,
     pub recovering_bytes_per_sec: u64,
     /// `mon_osd_down_out_interval`, `mon_osd_min_in_ratio`.
@@ -159,6 +184,7 @@ impl Facts {
             .chain(&errors)
             .filter_map(|(at, line)| store_error(line).map(|(osd, why)| (osd, (*at, why))))
             .collect();
+        f.hanging_disks = hanging_disks(errors.iter().chain(&f.log).collect());
         let versions = of("versions")["overall"].as_object();
         f.spirula = versions.is_some_and(|all| all.keys().any(|v| v.contains("spirula")));
         // What `ceph.conf` sets has priority.
@@ -278,6 +304,12 @@ impl Facts {
         let down_since = self.osds.get(&osd).filter(|o| !o.up)?.down_stamp?;
         let (at, why) = self.store_errors.get(&osd)?;
         (at + SHUTDOWN_SECS >= down_since).then_some(why)
+    }
+
+    /// Whether an OSD is down because its disk hangs.
+    pub fn has_hanging_disk(&self, osd: OsdId) -> bool {
+        let down_since = self.osds.get(&osd).filter(|o| !o.up && !self.is_dead(osd)).and_then(|o| o.down_stamp);
+        down_since.zip(self.hanging_disks.get(&osd)).is_some_and(|(down_since, at)| at + HANG_SECS >= down_since)
     }
 
     pub fn is_up(&self, osd: OsdId) -> bool {

@@ -30,6 +30,24 @@ fn states_made_on_purpose_are_named_and_what_is_safe_there_loses_nothing() {
 }
 
 #[test]
+fn a_disk_that_hangs_is_named_until_it_answers_and_no_restart_is_suggested() {
+    let mut c = Cluster::new(1, &Plan::default());
+    c.wait_up(3);
+    c.create_pool(8);
+    c.wait_clean();
+    c.world.hang_disk(c.osds[1], std::time::Duration::from_secs(100));
+    c.more_writes(20);
+    c.run(20);
+    let found = explain(&Facts::decode(&sim::explain::look(&mut c)), None).unwrap();
+    let text = format!("{found:?}");
+    assert!(text.contains("because its disk does not answer") && text.contains("dmesg"), "{text}");
+    assert!(!text.contains("restarts osd.1"), "{text}");
+    c.run(100);
+    c.wait_up(3);
+    assert!(Facts::decode(&sim::explain::look(&mut c)).hanging_disks.is_empty());
+}
+
+#[test]
 #[ignore = "takes minutes: FROM=n SEEDS=n"]
 fn the_same_whatever_the_seed() {
     let number = |name: &str, default| std::env::var(name).ok().and_then(|s| s.parse().ok()).unwrap_or(default);
