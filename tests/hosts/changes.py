@@ -33,8 +33,15 @@ def a_disk_moves_to_another_host(d: Deployment) -> None:
     assert f"osd.{osd} has moved here from host host1" in said, said
     assert osd in d.osds(new) and osd not in d.osds(old)
     d.wait_clean()
+    line = old.refused("disk", "add", disk)
+    assert "runs on another host" in line, line
+    # The old host no longer sees the disk, and the OSD is down on the new one.
+    old.ok("ln", "-sfn", "/dev/gone", link)
+    new.spirula("stop", f"osd.{osd}")
     said = old.spirula("disk", "rm", f"osd.{osd}")
     assert "only its folder here was removed" in said, said
+    new.spirula("start", f"osd.{osd}")
+    d.wait_clean()
     assert osd in d.osds(new) and d.ceph("osd", "stat")["num_up_osds"] == d.ceph("osd", "stat")["num_osds"]
 
 

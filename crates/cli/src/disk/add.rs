@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
+use store::Superblock;
 use types::Uuid;
 
 use super::faster::Faster;
 use super::place::{self, Place, Prepared};
 use crate::dir::{ClusterDir, Daemon, write_file};
 use crate::host::{Cluster, check_name, mon_host, service, wait};
-use crate::{keyrings, lock, process, tools};
+use crate::{keyrings, lock, osd_folder, process, tools};
 
 const UP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -30,8 +31,9 @@ pub(super) fn add(dir: &ClusterDir, place: &str, faster: Faster) -> Result<()> {
     // It is about to be useful that this host knows all monitors.
     mon_host::update(dir)?;
     refuse_old_data(&mut cluster, place, &prepared)?;
-    if let Some(number) = prepared.number.filter(|_| prepared.osd.is_none())
-        && is_up(&mut cluster, number)?
+    // This host may still have the folder of a disk that has moved, and see the disk as well.
+    if let Some(number) = prepared.number
+        && (prepared.osd.is_none() && is_up(&mut cluster, number)? || other_host(dir, &mut cluster, number)?.is_some())
     {
         bail!("{place} is in use by osd.{number}, which runs on another host; nothing was changed");
     }
@@ -49,7 +51,10 @@ pub(super) fn refuse_old_data(cluster: &mut Cluster, place: &str, prepared: &Pre
             Place::Device(device) => format!("`spirula store wipe {} --yes` frees it", device.display()),
             Place::Folder(_) => "delete what it contains to use it again".to_owned(),
         };
-        bail!("{place} has old data of osd.{number}, which has another disk now: {free}; nothing was changed");
+        bail!(
+            "{place} has old data of osd.{number}, which has another disk now; nothing was changed; if all PGs are active and \
+             no object is unfound, {free}; otherwise keep it for `spirula store export`"
+        );
     }
     Ok(())
 }
@@ -128,8 +133,21 @@ pub(crate) fn other_host(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Re
     if process::pid(dir, &Daemon::Osd(id)).is_some() || !is_up(cluster, id)? {
         return Ok(None);
     }
+    last_other_host(cluster, id)
+}
+
+/// The host to which the disk of an OSD has moved, even if that is down: it ran there last, and its store is not here.
+pub(super) fn moved_to(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
+    let data = dir.data(&Daemon::Osd(id));
+    let Some(uuid) = osd_folder::written_uuid(&data) else { return Ok(None) };
+    let is_here = Superblock::read(&osd_folder::store_of(&data)).is_ok_and(|found| found.uuid == uuid);
+    if is_here || number_of(cluster, &uuid.to_string())? != Some(id) { Ok(None) } else { last_other_host(cluster, id) }
+}
+
+/// The host on which an OSD ran last, if it is not this one.
+fn last_other_host(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
     let found = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
-    Ok(found["host"].as_str().filter(|host| *host != tools::hostname()).map(str::to_owned))
+    Ok(found["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname()).map(str::to_owned))
 }
 
 /// An OSD whose disk comes from another host belongs to this one from now on, unless `ceph.conf` places it elsewhere.

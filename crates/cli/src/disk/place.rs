@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, symlink};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use sorted::SortedMap;
 use store::{DevicePaths, Role, Store, Superblock, SuperblockError};
 use types::{Uuid, error_chain};
@@ -103,6 +103,7 @@ impl Place {
         };
         if let Self::Device(device) = &place {
             faster::check(dir, device, &faster, &uuid, replaced)?;
+            check_not_in_use(dir, device, &faster, replaced)?;
         }
         let is_its = |device: &Path| store::identify(device).is_some_and(|found| found.uuid.to_string() == uuid);
         if let (Place::Device(device), Some((_, other))) = (&place, faster.iter().find(|(_, other)| !is_its(other)))
@@ -127,6 +128,7 @@ impl Place {
             Self::Folder(folder) => is_same(folder, data),
             Self::Device(device) => {
                 fs::canonicalize(data.join("block")).is_ok_and(|block| block == *device)
+                    && !scan::holds_other(device, data)
                     // A new disk that has the name of a lost one is free, unless a command was interrupted.
                     && (!scan::is_blank(device) || pending(dir, device).exists())
             }
@@ -243,6 +245,16 @@ fn prepare_device(dir: &ClusterDir, device: &Path, osd: Option<i32>) -> Result<I
         bail!("{name} is not free: {}; nothing was changed", disk.uses.join("; "));
     }
     Identity::written(&unfinished)
+}
+
+/// Another process may hold a device that looks free. Making the store would notice that, but only after the OSD that it
+/// replaces is destroyed.
+fn check_not_in_use(dir: &ClusterDir, device: &Path, faster: &Faster, replaced: Option<i32>) -> Result<()> {
+    // That OSD may still run.
+    let own = replaced.map(|osd| faster::linked(&dir.data(&Daemon::Osd(osd)))).unwrap_or_default();
+    let all = faster.iter().map(|(_, other)| other.as_path()).chain([device]);
+    let mut new = all.filter(|device| store::identify(device).is_none() && !own.iter().any(|own| own == device));
+    new.try_for_each(store::check_not_in_use).map_err(|e| anyhow!("{}; nothing was changed", error_chain(&e)))
 }
 
 fn fsid_of(dir: &ClusterDir) -> Result<String> {

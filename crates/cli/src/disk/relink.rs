@@ -16,7 +16,7 @@ use super::{place, scan};
 /// need not wait for those of this machine.
 ///
 /// # Errors
-/// If a link cannot be replaced, or several devices have its store.
+/// If a link cannot be replaced, several devices have its store, or none has that of a lost link.
 pub fn relink(data: &Path, on_host: bool) -> Result<()> {
     relink_among(data, on_host, &scan::devices)
 }
@@ -24,7 +24,10 @@ pub fn relink(data: &Path, on_host: bool) -> Result<()> {
 fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) -> Result<()> {
     let Ok(uuid) = fs::read_to_string(data.join("uuid")) else { return Ok(()) };
     let is_its = |device: &Path, role| {
-        store::identify(device).is_some_and(|found| found.role == role && found.uuid.to_string() == uuid.trim())
+        let found = store::identify(device).filter(|found| found.role == role && found.uuid.to_string() == uuid.trim());
+        // The main device is linked first.
+        let main = || store::identify(&data.join(Role::Block.link())).filter(|_| role != Role::Block);
+        found.is_some_and(|found| !main().is_some_and(|main| main.uuid == found.uuid && found.is_outdated(&main)))
     };
     // The folder of an OSD without a disk is a link.
     let are_lost = on_host && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
@@ -37,6 +40,12 @@ fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) 
         if let Some(device) = only_one(&all, &link)? {
             tracing::info!("{} has another name now: {}", link.display(), device.display());
             place::link(&place::stable_name(device), &link)?;
+        } else if are_lost && role == Role::Block {
+            bail!(
+                "{} is missing, and no disk of this host has that store: attach the disk, or give the OSD a new one with \
+                 `spirula disk replace`",
+                link.display()
+            );
         }
     }
     Ok(())
@@ -81,6 +90,7 @@ mod tests {
         for (from, to) in [(0, 2), (1, 0), (2, 1)] {
             fs::rename(&disks[from], &disks[to]).expect("the same folder");
         }
+        assert!(scan::holds_other(&disks[0], &folders[0]) && !scan::holds_other(&disks[1], &folders[0]));
         let relinked = folders.each_ref().map(|data| relink_among(data, true, &|| disks.to_vec()));
         let found = folders.each_ref().map(|data| fs::read_link(data.join("block")));
         fs::remove_file(folders[1].join("block")).expect("it exists");
@@ -93,11 +103,34 @@ mod tests {
         fs::remove_file(&disks[1]).expect("it exists");
         let missing =
             relink_among(&folders[0], true, &|| disks.to_vec()).map(|()| fs::read_link(folders[0].join("block")));
+        fs::remove_file(folders[0].join("block")).expect("it exists");
+        let lost = relink_among(&folders[0], true, &|| disks.to_vec()).map_err(|e| e.to_string());
         let _ = fs::remove_dir_all(&lab);
+        assert!(lost.as_ref().is_err_and(|why| why.contains("no disk of this host has that store")), "{lost:?}");
         assert!(relinked.iter().all(Result::is_ok), "{relinked:?}");
         assert_eq!(found.map(|link| link.expect("a link")), [disks[1].clone(), disks[0].clone()]);
         assert_eq!(restored.expect("a device has it").expect("a link"), disks[0]);
         assert!(copied.as_ref().is_err_and(|why| why.contains("vda and") && why.contains("vdc have")), "{copied:?}");
         assert_eq!(missing.expect("nothing is changed").expect("a link"), disks[1]);
+    }
+
+    #[test]
+    fn an_outdated_copy_of_a_faster_device_is_never_linked() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-outdated-{}", std::process::id()));
+        fs::create_dir_all(&lab).unwrap();
+        let [data, block, db, copy, moved] = ["ceph-0", "vda", "vdb", "vdc", "vdd"].map(|name| lab.join(name));
+        [&block, &db].iter().for_each(|disk| fs::File::create(disk).unwrap().set_len(64 << 20).unwrap());
+        let (uuid, devices) = (Uuid::from_random([1; 16]), DevicePaths { block, db: Some(db.clone()), wal: None });
+        Store::mkfs_on(&devices, &data, uuid, [].into()).unwrap();
+        fs::write(data.join("uuid"), format!("{uuid}\n")).unwrap();
+        fs::copy(&db, &copy).unwrap();
+        Store::open_unthreaded(&data, store::Options::default()).unwrap();
+        fs::rename(&db, &moved).unwrap();
+        let linked = [vec![copy.clone()], vec![copy, moved.clone()]].map(|all| {
+            relink_among(&data, true, &|| all.clone()).unwrap();
+            fs::read_link(data.join("block.db")).unwrap()
+        });
+        let _ = fs::remove_dir_all(&lab);
+        assert_eq!(linked, [db, moved]);
     }
 }

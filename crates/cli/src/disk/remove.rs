@@ -9,11 +9,12 @@ use serde_json::{Value, json};
 use store::{Contents, Superblock, durable};
 use types::{Uuid, error_chain};
 
-use super::add::{has_other_store, number_of, other_host};
+use super::add::{has_other_store, moved_to, number_of, other_host};
 use super::faster;
 use super::replace::PEERING_TIMEOUT;
 use crate::dir::{ClusterDir, Daemon, is_same, write_file};
-use crate::host::{Cluster, drain, purge, service};
+use crate::host::{Cluster, drain, purge, service, wait};
+use crate::osd_folder::written_uuid;
 use crate::{interrupt, lock, osd_folder, tools};
 
 /// The files of an OSD in a folder that it was given.
@@ -26,10 +27,10 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     check_folder(dir, &daemon)?;
     interrupt::catch();
     let mut cluster = Cluster::open(dir)?;
-    if let Some(host) = other_host(dir, &mut cluster, id)? {
+    if let Some(host) = other_host(dir, &mut cluster, id)?.or(moved_to(dir, &mut cluster, id)?) {
         service::remove(dir, &daemon)?;
         detach(dir, &daemon)?;
-        say!("{osd} runs on {host}, where its disk is now; only its folder here was removed");
+        say!("{osd} belongs to {host}, where its disk is now; only its folder here was removed");
         return Ok(());
     }
     if has_successor(dir, &mut cluster, id)? {
@@ -43,8 +44,10 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         drain::run(&mut cluster, &[id.into()])?;
     }
     let _lock = lock::take(dir, "disk-rm")?;
+    // Once it is down, the manager would call that safe only if all PGs of the cluster are clean.
+    let is_safe = force || wait::unsafe_to_destroy(&mut cluster, &[id.into()])?.is_none();
     service::remove(dir, &daemon)?;
-    purge(&mut cluster, id.into(), force)?;
+    purge(&mut cluster, id.into(), is_safe)?;
     let data = dir.data(&daemon);
     if store::is_linked(&data) {
         // The main device goes last: until then, the others are known to be its.
@@ -138,10 +141,6 @@ fn check_store(dir: &ClusterDir, osd: &Daemon) -> Result<()> {
         Ok(superblock) => osd_folder::check_owner(dir, osd, &superblock),
         Err(_) => Ok(()),
     }
-}
-
-fn written_uuid(data: &Path) -> Option<Uuid> {
-    fs::read_to_string(data.join("uuid")).ok()?.trim().parse().ok()
 }
 
 /// The UUID of an OSD of this host, even if its disk is dead.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use store::Role;
 use types::Uuid;
 
-use super::add::{is_up, make, number_of, other_host, refuse_old_data};
+use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data};
 use super::faster::{self, Faster};
 use super::place::{Place, is_unfinished};
 use super::remove::{check_detachable, check_folder, detach};
@@ -87,7 +87,8 @@ fn replace_in_turn(
         let elsewhere = known["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname());
         // A destroyed one has nothing to lose.
         let has_data = known["osd_fsid"] != Uuid::default().to_string();
-        if let Some(host) = elsewhere.filter(|_| !force && has_data && dir.find(osd).is_err()) {
+        let is_foreign = dir.find(osd).is_err() || moved_to(dir, &mut cluster, id)?.is_some();
+        if let Some(host) = elsewhere.filter(|_| !force && has_data && is_foreign) {
             bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
         }
         check_detachable(dir, osd)?;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use store::Contents;
 
 use crate::dir::{ClusterDir, Daemon};
+use crate::osd_folder::written_uuid;
 
 /// An OSD needs at least this much.
 const SIZE_MIN: u64 = 1 << 30;
@@ -74,6 +75,15 @@ pub fn is_part_of_any(device: &Path, others: &[PathBuf]) -> bool {
 /// Whether there is nothing known on a device, although an OSD's folder may link to its name.
 pub fn is_blank(device: &Path) -> bool {
     matches!(store::contents(device), Ok(Contents::Nothing | Contents::DataAtEnd | Contents::Unknown(_)))
+}
+
+/// Whether a device to which an OSD's folder links holds something else, because another disk has got that name.
+pub fn holds_other(device: &Path, data: &Path) -> bool {
+    match store::contents(device) {
+        Ok(Contents::Store(found)) => written_uuid(data).is_some_and(|uuid| uuid != found.uuid),
+        Ok(Contents::Other(_)) => true,
+        _ => false,
+    }
 }
 
 fn is_unusable(name: &str) -> bool {
@@ -182,7 +192,7 @@ fn device_of(data: &Path) -> Option<String> {
     let number = |dev| format!("{}:{}", libc::major(dev), libc::minor(dev));
     let block = std::fs::metadata(data.join("block")).ok().filter(|meta| meta.file_type().is_block_device());
     if let Some(block) = block {
-        return Some(number(block.rdev()));
+        return (!holds_other(&data.join("block"), data)).then(|| number(block.rdev()));
     }
     // A folder in the system's own file system uses no disk of its own.
     let (own, root) = (std::fs::metadata(data).ok()?.dev(), std::fs::metadata("/").ok()?.dev());
