@@ -346,7 +346,9 @@ fn run_osd(dir: &ClusterDir, daemon: &Daemon, id: i32) -> Result<i32> {
     runtime::tune_allocator_for_osd();
     let common = common(dir, daemon)?;
     let data = dir.data(daemon);
-    cli::disk::relink(&data, dir.is_host())?;
+    // Only an OSD in a folder is given a size.
+    let has_disk = dir.is_host() && dir.conf()?.get(&daemon.to_string(), "bluestore_block_size").is_none();
+    cli::disk::relink(&data, has_disk)?;
     let osd_fsid = osd_folder::uuid(dir, id)?;
     let identity = Identity { key: keyrings::osd_key(dir, id)?, seed: runtime::entropy()? };
     let mut endpoints = addresses::listen(|| osd_endpoints(dir, &common, id), |why| wait_for_network(dir, why))?;

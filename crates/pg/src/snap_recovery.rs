@@ -175,7 +175,7 @@ impl Primary {
         let is_repair = self.scrub.repairs.is_repairing(&info.soid);
         let is_intact = |clone: &HObject| match is_repair {
             true => self.scrub.may_repair_from(&info.soid, clone, osd),
-            // Backfill has just sent or compared them, and would fill its target with whole clones.
+            // A target of backfill has got most of them just now, and whole clones could fill its disk.
             false => !pg.has_scrub_errors() || self.backfill_targets.contains(&osd),
         };
         let has = |clone: &HObject| self.has_clone(osd, clone) && is_intact(clone);

@@ -133,21 +133,28 @@ pub(crate) fn other_host(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Re
     if process::pid(dir, &Daemon::Osd(id)).is_some() || !is_up(cluster, id)? {
         return Ok(None);
     }
-    last_other_host(cluster, id)
+    Ok(other_host_in(&cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?))
 }
 
 /// The host to which the disk of an OSD has moved, even if that is down: it ran there last, and its store is not here.
 pub(super) fn moved_to(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
-    let data = dir.data(&Daemon::Osd(id));
-    let Some(uuid) = osd_folder::written_uuid(&data) else { return Ok(None) };
-    let is_here = Superblock::read(&osd_folder::store_of(&data)).is_ok_and(|found| found.uuid == uuid);
-    if is_here || number_of(cluster, &uuid.to_string())? != Some(id) { Ok(None) } else { last_other_host(cluster, id) }
+    let osd = Daemon::Osd(id);
+    // It may have been purged.
+    let Ok(found) = cluster.json(json!({"prefix": "osd find", "id": id.to_string()})) else { return Ok(None) };
+    let is = |uuid: Uuid| found["osd_fsid"] == uuid.to_string();
+    let has_store = Superblock::read(&osd_folder::store_of(&dir.data(&osd))).is_ok_and(|store| is(store.uuid));
+    let is_here = !dir.is_host() || has_store || process::pid(dir, &osd).is_some();
+    let host = other_host_in(&found).filter(|_| !is_here && !is(Uuid::default()));
+    if host.is_some() {
+        // Or this one has another name now, and a dead disk.
+        check_name(dir, cluster)?;
+    }
+    Ok(host)
 }
 
-/// The host on which an OSD ran last, if it is not this one.
-fn last_other_host(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
-    let found = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
-    Ok(found["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname()).map(str::to_owned))
+/// The host on which an OSD ran last according to `osd find`, if it is not this one.
+fn other_host_in(found: &Value) -> Option<String> {
+    found["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname()).map(str::to_owned)
 }
 
 /// An OSD whose disk comes from another host belongs to this one from now on, unless `ceph.conf` places it elsewhere.

@@ -250,8 +250,8 @@ fn prepare_device(dir: &ClusterDir, device: &Path, osd: Option<i32>) -> Result<I
 /// Another process may hold a device that looks free. Making the store would notice that, but only after the OSD that it
 /// replaces is destroyed.
 fn check_not_in_use(dir: &ClusterDir, device: &Path, faster: &Faster, replaced: Option<i32>) -> Result<()> {
-    // That OSD may still run.
-    let own = replaced.map(|osd| faster::linked(&dir.data(&Daemon::Osd(osd)))).unwrap_or_default();
+    let running = replaced.map(Daemon::Osd).filter(|osd| crate::process::pid(dir, osd).is_some());
+    let own = running.map(|osd| faster::linked(&dir.data(&osd))).unwrap_or_default();
     let all = faster.iter().map(|(_, other)| other.as_path()).chain([device]);
     let mut new = all.filter(|device| store::identify(device).is_none() && !own.iter().any(|own| own == device));
     new.try_for_each(store::check_not_in_use).map_err(|e| anyhow!("{}; nothing was changed", error_chain(&e)))

@@ -12,16 +12,16 @@ use store::Role;
 use super::{place, scan};
 
 /// Corrects each link in an OSD's folder that does not lead to its store, if another device of this machine has it. Also
-/// restores lost links `on_host`, because the OSD would begin an empty store without them. Others have no disks of their own, and
-/// need not wait for those of this machine.
+/// restores lost links if the OSD `has_disk`, because it would begin an empty store without them. Others need not wait for the
+/// disks of this machine.
 ///
 /// # Errors
 /// If a link cannot be replaced, several devices have its store, or none has that of a lost link.
-pub fn relink(data: &Path, on_host: bool) -> Result<()> {
-    relink_among(data, on_host, &scan::devices)
+pub fn relink(data: &Path, has_disk: bool) -> Result<()> {
+    relink_among(data, has_disk, &scan::devices)
 }
 
-fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) -> Result<()> {
+fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>) -> Result<()> {
     let Ok(uuid) = fs::read_to_string(data.join("uuid")) else { return Ok(()) };
     let is_its = |device: &Path, role| {
         let found = store::identify(device).filter(|found| found.role == role && found.uuid.to_string() == uuid.trim());
@@ -30,7 +30,7 @@ fn relink_among(data: &Path, on_host: bool, devices: &dyn Fn() -> Vec<PathBuf>) 
         found.is_some_and(|found| !main().is_some_and(|main| main.uuid == found.uuid && found.is_outdated(&main)))
     };
     // The folder of an OSD without a disk is a link.
-    let are_lost = on_host && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
+    let are_lost = has_disk && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
     for role in Role::ALL {
         let link = data.join(role.link());
         if !are_lost && !link.is_symlink() || is_its(&link, role) {

@@ -27,17 +27,21 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     check_folder(dir, &daemon)?;
     interrupt::catch();
     let mut cluster = Cluster::open(dir)?;
-    if let Some(host) = other_host(dir, &mut cluster, id)?.or(moved_to(dir, &mut cluster, id)?) {
+    let remove_folder = |said: String| {
         service::remove(dir, &daemon)?;
-        detach(dir, &daemon)?;
-        say!("{osd} belongs to {host}, where its disk is now; only its folder here was removed");
-        return Ok(());
+        detach(dir, &daemon).map(|()| say!("{said}"))
+    };
+    let moved = |host| format!("{osd} belongs to {host}, where its disk is now; only its folder here was removed");
+    if let Some(host) = other_host(dir, &mut cluster, id)? {
+        return remove_folder(moved(host));
     }
     if has_successor(dir, &mut cluster, id)? {
-        service::remove(dir, &daemon)?;
-        detach(dir, &daemon)?;
-        say!("the cluster has another {osd} by now; only the folder of the old one was removed");
-        return Ok(());
+        return remove_folder(format!(
+            "the cluster has another {osd} by now; only the folder of the old one was removed"
+        ));
+    }
+    if let Some(host) = moved_to(dir, &mut cluster, id)? {
+        return remove_folder(moved(host));
     }
     if !force {
         check_if_forgotten(dir, &mut cluster, id)?;
@@ -45,9 +49,9 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     }
     let _lock = lock::take(dir, "disk-rm")?;
     // Once it is down, the manager would call that safe only if all PGs of the cluster are clean.
-    let is_safe = force || wait::unsafe_to_destroy(&mut cluster, &[id.into()])?.is_none();
+    let skips_check = force || wait::unsafe_to_destroy(&mut cluster, &[id.into()])?.is_none();
     service::remove(dir, &daemon)?;
-    purge(&mut cluster, id.into(), is_safe)?;
+    purge(&mut cluster, id.into(), skips_check)?;
     let data = dir.data(&daemon);
     if store::is_linked(&data) {
         // The main device goes last: until then, the others are known to be its.

@@ -10,7 +10,6 @@ use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
 use store::Role;
-use types::Uuid;
 
 use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data};
 use super::faster::{self, Faster};
@@ -20,7 +19,7 @@ use crate::dir::{ClusterDir, Daemon};
 use crate::host::turn::Turn;
 use crate::host::{Cluster, service, wait};
 use crate::net::links;
-use crate::{interrupt, lock, tools};
+use crate::{interrupt, lock};
 
 pub(super) const PEERING_TIMEOUT: Duration = Duration::from_secs(10);
 /// For primaries to say where unfound objects may be.
@@ -84,11 +83,7 @@ fn replace_in_turn(
     }
     let known = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
     if known["osd_fsid"] != new.uuid.as_str() {
-        let elsewhere = known["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname());
-        // A destroyed one has nothing to lose.
-        let has_data = known["osd_fsid"] != Uuid::default().to_string();
-        let is_foreign = dir.find(osd).is_err() || moved_to(dir, &mut cluster, id)?.is_some();
-        if let Some(host) = elsewhere.filter(|_| !force && has_data && is_foreign) {
+        if !force && let Some(host) = moved_to(dir, &mut cluster, id)? {
             bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
         }
         check_detachable(dir, osd)?;

@@ -81,7 +81,7 @@ pub fn is_blank(device: &Path) -> bool {
 pub fn holds_other(device: &Path, data: &Path) -> bool {
     match store::contents(device) {
         Ok(Contents::Store(found)) => written_uuid(data).is_some_and(|uuid| uuid != found.uuid),
-        Ok(Contents::Other(_)) => true,
+        Ok(Contents::Other(_) | Contents::ReusedStore(..)) => true,
         _ => false,
     }
 }

@@ -3,7 +3,7 @@
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
 
 use std::fs::{File, TryLockError};
-use std::io::{self, ErrorKind, Seek, SeekFrom};
+use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
@@ -20,9 +20,20 @@ pub enum Kind {
     File,
 }
 
-/// The size of a device or a file.
-pub fn len(mut file: &File) -> io::Result<u64> {
-    file.seek(SeekFrom::End(0))
+/// The size of a device or a file. Seeking to the end of a device would take a lock that reads share, and so hold up all of
+/// them behind a slow one.
+pub fn len(file: &File) -> io::Result<u64> {
+    let meta = file.metadata()?;
+    if !meta.file_type().is_block_device() {
+        return Ok(meta.len());
+    }
+    let (request, mut len) = (libc::_IOR::<usize>(0x12, 114), 0_u64);
+    // SAFETY: this is `BLKGETSIZE64`: the kernel writes a number of 64 bits to `len`, which lives until the call returns. The
+    // descriptor is open as long as `file` is.
+    match unsafe { libc::ioctl(file.as_raw_fd(), request, &raw mut len) } {
+        0 => Ok(len),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 fn kind(path: &Path, file: &File) -> Result<Kind, DeviceError> {

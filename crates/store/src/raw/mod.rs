@@ -334,11 +334,10 @@ pub fn restore_superblock(dir: &Path, dry_run: bool) -> Result<Option<String>, O
         }
     }
     // A wrong link may lead to a disk that another store had once, and that is used otherwise now.
-    let ours = stores.iter().chain(overwritten.iter().map(|(.., found)| found)).map(|of| (of.uuid, of.created)).next();
     let named: Option<Uuid> = fs::read_to_string(dir.join("uuid")).ok().and_then(|text| text.trim().parse().ok());
-    let foreign = overwritten.iter().find(|(role, .., of)| {
-        of.role != *role || Some((of.uuid, of.created)) != ours || named.is_some_and(|uuid| uuid != of.uuid)
-    });
+    let mut all = stores.iter().chain(overwritten.iter().map(|(.., found)| found));
+    let ours = all.find(|of| named.is_none_or(|uuid| uuid == of.uuid)).map(|of| (of.uuid, of.created));
+    let foreign = overwritten.iter().find(|(role, .., of)| of.role != *role || Some((of.uuid, of.created)) != ours);
     if let Some((role, name, ..)) = foreign {
         let contents = Contents::Unknown("remains of another store");
         return Err(DeviceError::OtherContents { device: name.clone(), contents, role: role.link() }.into());
