@@ -163,6 +163,23 @@ def recovery_to_an_osd_without_room_stops_and_says_so(t):
 
 
 @test
+def a_full_osd_that_was_down_carries_out_the_deletions_that_it_has_missed(t):
+    with Cluster(t.binary, ['--set', 'bluestore_block_size=%d' % (256 << 20)]) as c:
+        c.pool('p', pgs=4)
+        load = Load(c, 'p', 'a', threads=2)
+        acked = load.until_it_waits(patience=5)
+        load.ended = True
+        c.stop('osd.2')
+        c.rados('-p', 'p', 'rm', *acked[:30], '--force-full')
+        c.wait('what waited to be written', lambda: len(load.acked) > len(acked), 60)
+        c.start('osd.2')
+        c.wait('osd.2 to be up', lambda: c.ceph('osd', 'stat').text.startswith('3 osds: 3 up'))
+        c.wait('every PG active+clean', lambda: set(c.pg_states()) == {'active+clean'}, 90)
+        assert 'OSD_FULL' not in c.ceph('health', 'detail').text
+        verify(c, 'p', load.acked[30:])
+
+
+@test
 def a_nearly_full_osd_recovers_many_objects_that_clients_wait_for(t):
     import rados
     with Cluster(t.binary, ['--set', 'bluestore_block_size=%d' % (256 << 20)]) as c:

@@ -359,6 +359,7 @@ const DEBUG: &[&str] = &["debug_osd", "debug_filestore", "debug_bluestore", "deb
 impl Node for Osd {
     fn handle(&mut self, now: Now, store: &dyn ObjectRead, input: Input, out: &mut Vec<Output>) {
         let cx = &mut Cx { now, store, out };
+        self.space.begin_input();
         match input {
             Input::Start => self.start(cx),
             Input::Message { conn, via, msg } => self.message(cx, conn, via, msg),

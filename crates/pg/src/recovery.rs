@@ -280,11 +280,16 @@ impl Primary {
         if !recovering || pg.map.test_flag(osdmap_flag::NORECOVER) {
             return 0;
         }
-        if self.is_too_full_to_recover(pg, env) {
+        let is_too_full = self.is_too_full_to_recover(pg, env);
+        let next = match is_too_full {
+            true if self.is_backfilling() => Vec::new(),
+            true => self.missed_deletes().take(slots as usize).cloned().collect(),
+            false => self.next_objects(pg, slots),
+        };
+        if is_too_full && next.is_empty() {
             self.pause(pg, env, Halt::TooFull);
             return 0;
         }
-        let next = self.next_objects(pg, slots);
         if self.postpones_recovery(pg, env, &next) {
             self.recovery.kept_slots = slots;
             return slots;
@@ -452,6 +457,15 @@ impl Primary {
     }
 
     // --- deletes
+
+    /// The deleted objects that a member still has, as far as they can go now. Unlike in Ceph, they do even if it is full: it
+    /// may be full only because it was down while they were deleted, and then stops all writes to its pools.
+    pub(crate) fn missed_deletes(&self) -> impl Iterator<Item = &HObject> {
+        let deleted = self.missing_loc.all().filter(|(soid, item)| item.is_delete && soid.is_head());
+        deleted
+            .map(|(soid, _)| soid)
+            .filter(|soid| !self.recovery.is_recovering(soid) && !self.recovery.is_family_busy(soid))
+    }
 
     fn recover_deletes(&mut self, pg: &mut PgCopy, env: &mut Env, first: &HObject, version: EVersion) -> bool {
         let mut told: SortedMap<OsdId, Vec<(HObject, EVersion)>> = SortedMap::new();

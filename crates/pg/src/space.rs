@@ -70,6 +70,8 @@ pub struct PoolSize {
 pub struct PeerSpace {
     /// Free space of our own store.
     local_free: u64,
+    /// Data that was submitted during the present input, which the store does not count yet.
+    just_submitted: u64,
     /// Size of our own store. Others are assumed to be as large.
     local_size: u64,
     /// The last report of each OSD that is low on space.
@@ -88,6 +90,7 @@ impl Default for PeerSpace {
     fn default() -> Self {
         Self {
             local_free: u64::MAX,
+            just_submitted: 0,
             local_size: u64::MAX,
             reports: SortedMap::new(),
             full: SortedSet::new(),
@@ -101,7 +104,21 @@ impl Default for PeerSpace {
 impl PeerSpace {
     /// Sets the free space and the size of our own store.
     pub fn set_local(&mut self, free: u64, size: u64) {
-        (self.local_free, self.local_size) = (free, size);
+        (self.local_free, self.local_size) = (free.saturating_sub(self.just_submitted), size);
+    }
+
+    /// Counts a transaction for our own store, so that further writes and pushes are not admitted for the same space.
+    pub fn submitted(&mut self, txn: &Transaction) {
+        if self.local_free < LOW_SPACE {
+            let bytes = txn.data_len() as u64;
+            self.just_submitted += bytes;
+            self.local_free = self.local_free.saturating_sub(bytes);
+        }
+    }
+
+    /// A new input begins: the store has all transactions that were submitted.
+    pub fn begin_input(&mut self) {
+        self.just_submitted = 0;
     }
 
     /// Sets how large the pools on this OSD are.
@@ -392,6 +409,24 @@ mod tests {
         let mut space = PeerSpace { primaries: 3, ..PeerSpace::default() };
         space.reported(Duration::ZERO, 2, report);
         space
+    }
+
+    #[test]
+    fn what_was_submitted_counts_until_the_store_shows_it() {
+        let data = bytes::Bytes::from(vec![1; 4 << 20]);
+        let pushes = vec![messages::PushOp { data: data.clone(), ..Default::default() }];
+        let push = messages::MOSDPGPush { pushes, ..Default::default() };
+        let ops = vec![TxOp::Write { coll: Coll::Meta, oid: GHObject::min(), off: 0, data, fadvise: 0 }];
+        let mut space = PeerSpace::default();
+        let fits_with = |space: &mut PeerSpace, mib: u64| {
+            space.set_local(mib << 20, 1 << 40);
+            space.fits_push(&push, || 0)
+        };
+        assert!(fits_with(&mut space, 30));
+        space.submitted(&Transaction { ops });
+        assert!(!space.fits_push(&push, || 0) && !fits_with(&mut space, 30));
+        space.begin_input();
+        assert!(fits_with(&mut space, 30));
     }
 
     #[test]
