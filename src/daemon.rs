@@ -346,8 +346,8 @@ fn run_osd(dir: &ClusterDir, daemon: &Daemon, id: i32) -> Result<i32> {
     runtime::tune_allocator_for_osd();
     let common = common(dir, daemon)?;
     let data = dir.data(daemon);
-    // Only an OSD in a folder is given a size.
-    let has_disk = dir.is_host() && dir.conf()?.get(&daemon.to_string(), "bluestore_block_size").is_none();
+    // Only an OSD in a folder is given a size of its own.
+    let has_disk = dir.is_host() && !dir.conf()?.section(&daemon.to_string()).contains_key("bluestore_block_size");
     cli::disk::relink(&data, has_disk)?;
     let osd_fsid = osd_folder::uuid(dir, id)?;
     let identity = Identity { key: keyrings::osd_key(dir, id)?, seed: runtime::entropy()? };

@@ -91,7 +91,6 @@ impl Osd {
             PgOutput::ShareMap { conn, has } => self.map_shares.push((conn, has)),
             PgOutput::Submit { token, txn } => {
                 self.submitted.push_back((token, Some(id)));
-                self.space.submitted(&txn);
                 self.disk_latency.write_submitted(token, cx.now.mono);
                 cx.out.push(Output::Submit { token, txn });
             }

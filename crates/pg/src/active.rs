@@ -400,6 +400,7 @@ impl Primary {
             // Backfill may not continue for a long time.
             self.give_way(pg);
         }
+        self.release_slots_if_too_full(pg, env);
         if matches!(self.stage(), Some(Stage::Recovering | Stage::Backfilling)) {
             // A flag that forbids recovery may have been removed.
             self.queue_recovery(pg, env);

@@ -66,6 +66,16 @@ impl Choice {
     pub fn members(&self) -> SortedSet<OsdId> {
         self.want.iter().chain(&self.backfill).copied().collect()
     }
+
+    /// Does without replicas that would block backfill, as far as `min_size` allows. Backfill begins after recovery, so a full
+    /// OSD that lacks objects would keep the PG from ever moving away from it. Ceph has no such rule.
+    pub fn leave_out(&mut self, min_size: usize, blocks_backfill: impl Fn(OsdId) -> bool) {
+        let is_kept = |(i, osd): &(usize, OsdId)| *i == 0 || !blocks_backfill(*osd);
+        let kept: Vec<OsdId> = self.want.iter().copied().enumerate().filter(is_kept).map(|(_, osd)| osd).collect();
+        if !self.backfill.is_empty() && kept.len() >= min_size {
+            self.want = kept;
+        }
+    }
 }
 
 /// Picks the acting set: first those of `up` that the log reaches, then those of `acting`, then any

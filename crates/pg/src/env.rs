@@ -49,6 +49,7 @@ impl Env<'_> {
 
     pub(crate) fn submit(&mut self, txn: Transaction) -> Token {
         let token = self.tokens.next();
+        self.space.submitted(&txn);
         self.out.push(PgOutput::Submit { token, txn });
         token
     }

@@ -218,6 +218,10 @@ impl Recovery {
         matches!(self.objects.get(soid), Some(Work::Delete(_)))
     }
 
+    pub fn has_deletes(&self) -> bool {
+        self.objects.values().any(|work| matches!(work, Work::Delete(_)))
+    }
+
     /// An OSD has deleted an object. Whether it was the last.
     pub fn deleted(&mut self, soid: &HObject, osd: OsdId) -> bool {
         let Some(Work::Delete(who)) = self.objects.get_mut(soid) else { return false };
@@ -245,6 +249,11 @@ impl Recovery {
     /// The work on an object has ended. Whether it had a slot.
     pub fn release_slot(&mut self, soid: &HObject) -> bool {
         self.slotted.remove(soid)
+    }
+
+    /// The work under way goes on without slots. Gives how many it had.
+    fn release_all_slots(&mut self) -> u32 {
+        std::mem::take(&mut self.slotted).len() as u32
     }
 
     /// The objects that are being pulled, or pushed, without a slot.
@@ -287,7 +296,10 @@ impl Primary {
             false => self.next_objects(pg, slots),
         };
         if is_too_full && next.is_empty() {
-            self.pause(pg, env, Halt::TooFull);
+            // The deletes under way may be all that is missing; the last one queues the PG again.
+            if self.is_backfilling() || !self.recovery.has_deletes() {
+                self.pause(pg, env, Halt::TooFull);
+            }
             return 0;
         }
         if self.postpones_recovery(pg, env, &next) {
@@ -323,6 +335,14 @@ impl Primary {
             self.recovery_idle(pg, env);
         }
         started
+    }
+
+    /// A full member defers the pushes that are under way, perhaps for long. If they kept their slots, no PG of this OSD could
+    /// recover, and this one could not even pause and give back its reservations.
+    pub(crate) fn release_slots_if_too_full(&mut self, pg: &PgCopy, env: &mut Env) {
+        if !self.recovery.slotted.is_empty() && self.is_too_full_to_recover(pg, env) {
+            env.out.push(PgOutput::RecoveryDone { slots: self.recovery.release_all_slots() });
+        }
     }
 
     /// Whether it was the prefetch of recovery or backfill that has ended.
@@ -458,8 +478,8 @@ impl Primary {
 
     // --- deletes
 
-    /// The deleted objects that a member still has, as far as they can go now. Unlike in Ceph, they do even if it is full: it
-    /// may be full only because it was down while they were deleted, and then stops all writes to its pools.
+    /// The deletes that members have missed, and that can start now. Unlike in Ceph, a full member does not stop them: it may
+    /// be full only because it has missed them. Clones are left out, because a family has to be recovered in order.
     pub(crate) fn missed_deletes(&self) -> impl Iterator<Item = &HObject> {
         let deleted = self.missing_loc.all().filter(|(soid, item)| item.is_delete && soid.is_head());
         deleted
@@ -470,7 +490,15 @@ impl Primary {
     fn recover_deletes(&mut self, pg: &mut PgCopy, env: &mut Env, first: &HObject, version: EVersion) -> bool {
         let mut told: SortedMap<OsdId, Vec<(HObject, EVersion)>> = SortedMap::new();
         let (coll, reset) = (pg.coll(), pg.last_peering_reset);
-        for (soid, version) in [(first.clone(), version)].into_iter().chain(self.more_deletes(pg, first)) {
+        let more = match self.is_too_full_to_recover(pg, env) {
+            // The oldest missing objects stay, and would hide the deletes behind them.
+            true => {
+                let others = self.missed_deletes().filter(|soid| !soid.is_same_family(first)).take(DELETES - 1);
+                others.filter_map(|soid| Some((soid.clone(), self.missing_loc.needs(soid)?.need))).collect()
+            }
+            false => self.more_deletes(pg, first),
+        };
+        for (soid, version) in [(first.clone(), version)].into_iter().chain(more) {
             if pg.missing.contains(&soid) {
                 pg.contexts.forget(&soid);
                 pg.txn.push(TxOp::Remove { coll, oid: soid.clone().into() });

@@ -108,7 +108,7 @@ impl PeerSpace {
     }
 
     /// Counts a transaction for our own store, so that further writes and pushes are not admitted for the same space.
-    pub fn submitted(&mut self, txn: &Transaction) {
+    pub(crate) fn submitted(&mut self, txn: &Transaction) {
         if self.local_free < LOW_SPACE {
             let bytes = txn.data_len() as u64;
             self.just_submitted += bytes;
@@ -362,12 +362,13 @@ impl Primary {
     /// Whether recovery or backfill would fill up an OSD (Ceph: `recovery_toofull`, `backfill_toofull`).
     ///
     /// Unlike in Ceph, a full OSD that lacks no objects stops no recovery. Otherwise nothing would be copied to a new OSD that
-    /// was added because the others are full.
+    /// was added because the others are full. [Missed deletes](Self::missed_deletes) go on in any case.
     pub(crate) fn is_too_full_to_recover(&self, pg: &PgCopy, env: &Env) -> bool {
         let (chunk, reserve) = (env.cfg.recovery_max_chunk, env.space.reserve());
         let lacks_space = |osd: &OsdId| match *osd == pg.whoami {
             true => env.space.local_free < reserve + chunk,
-            false => !env.space.fits(env.now.mono, *osd, chunk, reserve),
+            // One that reports nothing has plenty, however little we have; if not, it defers our pushes.
+            false => env.space.reports.contains_key(osd) && !env.space.fits(env.now.mono, *osd, chunk, reserve),
         };
         if self.is_backfilling() {
             return self.backfill_targets.iter().any(lacks_space);

@@ -11,12 +11,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 use store::Superblock;
-use types::Uuid;
+use types::{Uuid, errno};
 
 use super::faster::Faster;
 use super::place::{self, Place, Prepared};
 use crate::dir::{ClusterDir, Daemon, write_file};
-use crate::host::{Cluster, check_name, mon_host, service, wait};
+use crate::host::{Cluster, Refused, check_name, mon_host, service, wait};
 use crate::{keyrings, lock, osd_folder, process, tools};
 
 const UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -139,12 +139,10 @@ pub(crate) fn other_host(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Re
 /// The host to which the disk of an OSD has moved, even if that is down: it ran there last, and its store is not here.
 pub(super) fn moved_to(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
     let osd = Daemon::Osd(id);
-    // It may have been purged.
-    let Ok(found) = cluster.json(json!({"prefix": "osd find", "id": id.to_string()})) else { return Ok(None) };
+    let Some(found) = find(cluster, id)? else { return Ok(None) };
     let is = |uuid: Uuid| found["osd_fsid"] == uuid.to_string();
     let has_store = Superblock::read(&osd_folder::store_of(&dir.data(&osd))).is_ok_and(|store| is(store.uuid));
-    let is_here = !dir.is_host() || has_store || process::pid(dir, &osd).is_some();
-    let host = other_host_in(&found).filter(|_| !is_here && !is(Uuid::default()));
+    let host = other_host_in(&found).filter(|_| !has_store && !is(Uuid::default()));
     if host.is_some() {
         // Or this one has another name now, and a dead disk.
         check_name(dir, cluster)?;
@@ -152,8 +150,16 @@ pub(super) fn moved_to(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Resu
     Ok(host)
 }
 
+/// What `osd find` says; `None` if the cluster has no such OSD.
+pub(super) fn find(cluster: &mut Cluster, id: i32) -> Result<Option<Value>> {
+    match cluster.json(json!({"prefix": "osd find", "id": id.to_string()})) {
+        Err(error) if error.downcast_ref::<Refused>().is_some_and(|refused| refused.errno == errno::ENOENT) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
 /// The host on which an OSD ran last according to `osd find`, if it is not this one.
-fn other_host_in(found: &Value) -> Option<String> {
+pub(super) fn other_host_in(found: &Value) -> Option<String> {
     found["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname()).map(str::to_owned)
 }
 

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use store::{Contents, Superblock, durable};
 use types::{Uuid, error_chain};
 
-use super::add::{has_other_store, moved_to, number_of, other_host};
+use super::add::{find, has_other_store, moved_to, number_of, other_host, other_host_in};
 use super::faster;
 use super::replace::PEERING_TIMEOUT;
 use crate::dir::{ClusterDir, Daemon, is_same, write_file};
 use crate::host::{Cluster, drain, purge, service, wait};
 use crate::osd_folder::written_uuid;
-use crate::{interrupt, lock, osd_folder, tools};
+use crate::{interrupt, lock, osd_folder};
 
 /// The files of an OSD in a folder that it was given.
 const FILES: [&str; 5] = ["store", "keyring", "block", "ready", "uuid"];
@@ -131,9 +131,7 @@ fn has_successor(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<boo
         return has_other_store(cluster, id, &uuid.to_string());
     }
     // Nothing here says any more which one it was.
-    let found = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}));
-    Ok(found
-        .is_ok_and(|found| found["host"].as_str().is_some_and(|host| !host.is_empty() && host != tools::hostname())))
+    Ok(find(cluster, id)?.is_some_and(|found| other_host_in(&found).is_some()))
 }
 
 /// Checks that the store in an OSD's folder is not another one's: file systems may have been mounted in other places.

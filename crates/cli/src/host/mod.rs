@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 
-pub(crate) use self::cluster::{Cluster, ask_text};
+pub(crate) use self::cluster::{Cluster, Refused, ask_text};
 pub(crate) use self::members::{check_name, purge};
 use crate::dir::ClusterDir;
 use crate::process;

@@ -90,6 +90,10 @@ fn a_full_osd_is_listed_with_the_affected_pools_and_what_to_do() {
             assert_eq!(c.check(&code), one_line("HEALTH_WARN", &format!("1 pool(s) {word}"), &line));
         }
     }
+    for (prefix, is_full) in [("osd out", false), ("osd in", true)] {
+        c.ok(&format!(r#"{{"prefix":"{prefix}","ids":["1"]}}"#));
+        assert_eq!(c.codes().iter().any(|code| code == "OSD_FULL"), is_full, "{prefix}");
+    }
     c.send(conn, MOSDFull { map_epoch: 1, state: 0, ..MOSDFull::default() });
     assert_eq!(c.codes(), [""; 0], "it clears by itself");
 }

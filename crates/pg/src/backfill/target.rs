@@ -69,8 +69,9 @@ impl Replica {
         let held = pg.info.stats.stats.sum.num_bytes;
         pg.info.stats = m.stats;
         if !finish {
-            // Objects beyond it are still here and use space.
-            pg.info.stats.stats.sum.num_bytes = held;
+            // Objects beyond it may still be here and use space. If backfill is interrupted, it reserves only the rest.
+            let sum = &mut pg.info.stats.stats.sum;
+            sum.num_bytes = sum.num_bytes.max(held);
         }
         pg.dirty.info = true;
         pg.write_metadata();

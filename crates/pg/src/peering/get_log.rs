@@ -2,7 +2,7 @@
 
 use messages::MOSDPGLog;
 use sorted::{SortedMap, SortedSet};
-use types::{EVersion, HObject, OsdId, PgInfo, PgQueryKind};
+use types::{EVersion, HObject, OsdId, PgInfo, PgQueryKind, osd_state};
 
 use super::Step;
 use crate::choose;
@@ -46,7 +46,13 @@ impl Primary {
         let size = usize::from(pg.pool.size);
         let force = env.cfg.force_auth_primary_missing_objects;
         let cut_off = pg.cut_off_now(&infos);
-        let choice = choose::acting_set(&infos, auth, &pg.ua, size, force, restrict_to_up_acting, &cut_off);
+        let mut choice = choose::acting_set(&infos, auth, &pg.ua, size, force, restrict_to_up_acting, &cut_off);
+        choice.leave_out(usize::from(pg.pool.min_size), |osd| {
+            let is_behind = infos[&osd].last_update < infos[&auth].last_update || infos[&osd].has_missing();
+            // While the PG is active, the infos of its members are outdated.
+            let is_serving = self.is_active() && pg.is_acting(osd);
+            pg.map.state(osd) & osd_state::FULL != 0 && !pg.is_up_member(osd) && is_behind && !is_serving
+        });
         let enough = choice.want.len() >= usize::from(pg.pool.min_size);
         if !enough && !env.cfg.allow_recovery_below_min_size {
             self.want_acting.clear();

@@ -37,6 +37,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["prefetch", osd, how @ ("all" | "in_vain")] => {
             return Some(std::iter::from_fn(|| c.end_prefetch(num(osd), *how == "all")).take(1000).count().to_string());
         }
+        ["bytes", osd] => return c.pg(num(osd)).map(|pg| pg.info().stats.stats.sum.num_bytes.to_string()),
         ["slots", osd] => return Some(c.hosts[&num(osd)].slots.to_string()),
         ["state"] => return Some(c.state()),
         ["compare"] => return Some(c.compare()),

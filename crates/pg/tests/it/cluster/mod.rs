@@ -293,6 +293,7 @@ impl Cluster {
         let mut tracker = Tracker::new(&Config::daemon());
         let mut scrubs = std::mem::take(&mut host.scrubs);
         let mut space = std::mem::take(&mut host.space);
+        space.begin_input();
         let (store, failsafe_full) = (host.live.clone(), host.failsafe_full);
         let (is_cold, prefetched) = (host.is_cold, host.prefetched.clone());
         let store = ColdStore { store: &store, would_wait: &|access| is_cold && !prefetched.contains(access) };
