@@ -401,6 +401,14 @@ impl Primary {
             self.give_way(pg);
         }
         self.release_slots_if_too_full(pg, env);
+        if self.all_activated()
+            && self.needs_backfill()
+            && self.needs_recovery(pg)
+            && self.is_too_full_to_recover(pg, env)
+        {
+            // A member may have become full that the PG can do without.
+            self.choose_acting(pg, env, false, true);
+        }
         if matches!(self.stage(), Some(Stage::Recovering | Stage::Backfilling)) {
             // A flag that forbids recovery may have been removed.
             self.queue_recovery(pg, env);

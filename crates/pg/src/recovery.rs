@@ -633,6 +633,9 @@ impl Primary {
         if self.next_objects(pg, 1).is_empty() {
             if self.recovery.is_idle() {
                 self.recovery_idle(pg, env);
+            } else if self.is_too_full_to_recover(pg, env) {
+                // To pause: what is under way may wait for space.
+                self.queue_recovery(pg, env);
             }
         } else {
             self.queue_recovery(pg, env);

@@ -374,11 +374,14 @@ impl Primary {
             return self.backfill_targets.iter().any(lacks_space);
         }
         let is_full = |o: &OsdId| pg.map.state(*o) & osd_state::FULL != 0;
-        let lacks_objects = |o: &OsdId| match *o == pg.whoami {
+        self.actingbackfill.iter().any(|o| self.member_lacks_objects(pg, *o) && (is_full(o) || lacks_space(o)))
+    }
+
+    pub(crate) fn member_lacks_objects(&self, pg: &PgCopy, osd: OsdId) -> bool {
+        match osd == pg.whoami {
             true => !pg.missing.is_empty(),
-            false => self.peers.missing.get(o).is_some_and(|m| !m.is_empty()),
-        };
-        self.actingbackfill.iter().any(|o| lacks_objects(o) && (is_full(o) || lacks_space(o)))
+            false => self.peers.missing.get(&osd).is_some_and(|missing| !missing.is_empty()),
+        }
     }
 }
 

@@ -13,13 +13,15 @@ use crate::core::Mon;
 pub fn check(mon: &Mon, _: Now, checks: &mut Checks) {
     let map = &mon.state.osdmap;
     // Only an OSD itself clears its flags, and one that is down or out stops no pool (Ceph: `OSDMap::get_full_osd_counts`).
-    let is_used = |osd: &OsdId| map.is_up(*osd) && map.is_in(*osd);
+    // Unlike in Ceph, it counts while PGs move away from it, because their writes may wait for it.
+    let is_used =
+        |osd: &OsdId| map.is_up(*osd) && (map.is_in(*osd) || map.pg_temp.values().any(|acting| acting.contains(osd)));
     for (code, bit, severity, word, what) in [
         ("OSD_FULL", state::FULL, Severity::Err, "full", "full"),
         ("OSD_BACKFILLFULL", state::BACKFILLFULL, Severity::Warn, "backfillfull", "backfill full"),
         ("OSD_NEARFULL", state::NEARFULL, Severity::Warn, "nearfull", "near full"),
     ] {
-        let osds: Vec<OsdId> = map.osds().filter(|osd| is_used(osd) && map.state(*osd) & bit != 0).collect();
+        let osds: Vec<OsdId> = map.osds().filter(|osd| map.state(*osd) & bit != 0 && is_used(osd)).collect();
         if osds.is_empty() {
             continue;
         }

@@ -43,16 +43,19 @@ impl Primary {
             }
             return Chosen::Nobody;
         };
+        let blocks_backfill = |osd: OsdId| {
+            let is_full = pg.map.state(osd) & osd_state::FULL != 0;
+            is_full && !pg.is_up_member(osd) && self.lacks_objects(pg, osd, infos[&osd], infos[&auth])
+        };
+        // Its log may be the longest, but as the primary it could not be left out.
+        let other =
+            blocks_backfill(auth).then(|| choose::best_info(&infos, pg.whoami, |o| allowed(o) && !blocks_backfill(o)));
+        let auth = other.flatten().filter(|o| infos[o].last_update == infos[&auth].last_update).unwrap_or(auth);
         let size = usize::from(pg.pool.size);
         let force = env.cfg.force_auth_primary_missing_objects;
         let cut_off = pg.cut_off_now(&infos);
         let mut choice = choose::acting_set(&infos, auth, &pg.ua, size, force, restrict_to_up_acting, &cut_off);
-        choice.leave_out(usize::from(pg.pool.min_size), |osd| {
-            let is_behind = infos[&osd].last_update < infos[&auth].last_update || infos[&osd].has_missing();
-            // While the PG is active, the infos of its members are outdated.
-            let is_serving = self.is_active() && pg.is_acting(osd);
-            pg.map.state(osd) & osd_state::FULL != 0 && !pg.is_up_member(osd) && is_behind && !is_serving
-        });
+        choice.leave_out(usize::from(pg.pool.min_size), blocks_backfill);
         let enough = choice.want.len() >= usize::from(pg.pool.min_size);
         if !enough && !env.cfg.allow_recovery_below_min_size {
             self.want_acting.clear();
@@ -75,6 +78,15 @@ impl Primary {
             self.backfill_targets = choice.backfill;
         }
         Chosen::Keep { auth }
+    }
+
+    /// Whether a copy with this info needs recovery.
+    fn lacks_objects(&self, pg: &PgCopy, osd: OsdId, info: &PgInfo, auth: &PgInfo) -> bool {
+        match self.is_active() && pg.is_acting(osd) {
+            // The infos of members are outdated then.
+            true => self.member_lacks_objects(pg, osd),
+            false => info.last_update < auth.last_update || info.has_missing(),
+        }
     }
 
     /// The infos of all known copies, including ours.
