@@ -67,12 +67,12 @@ impl Choice {
         self.want.iter().chain(&self.backfill).copied().collect()
     }
 
-    /// Does without replicas that would block backfill, as far as `min_size` allows. Backfill begins after recovery, so a full
-    /// OSD that lacks objects would keep the PG from ever moving away from it. Ceph has no such rule.
+    /// Does without replicas that would block backfill, if `min_size` members are left, and at least two. Backfill begins after
+    /// recovery, so a full OSD that lacks objects would keep the PG from ever moving away from it. Ceph has no such rule.
     pub fn leave_out(&mut self, min_size: usize, blocks_backfill: impl Fn(OsdId) -> bool) {
         let is_kept = |(i, osd): &(usize, OsdId)| *i == 0 || !blocks_backfill(*osd);
         let kept: Vec<OsdId> = self.want.iter().copied().enumerate().filter(is_kept).map(|(_, osd)| osd).collect();
-        if !self.backfill.is_empty() && kept.len() >= min_size {
+        if !self.backfill.is_empty() && kept.len() >= min_size.max(2) {
             self.want = kept;
         }
     }
@@ -171,6 +171,16 @@ mod tests {
         let auth = best_info(&all, 0, |_| true).expect("somebody can lead");
         let now = UpActing { up: up.to_vec(), up_primary: up[0], acting: up.to_vec(), acting_primary: up[0] };
         acting_set(&all, auth, &now, 3, 100, false, &SortedSet::new())
+    }
+
+    #[test]
+    fn a_replica_that_blocks_backfill_is_left_out_only_if_enough_others_stay() {
+        let left = |want: &[OsdId], min_size| {
+            let mut choice = Choice { want: want.to_vec(), backfill: [3].into() };
+            choice.leave_out(min_size, |osd| osd == 2);
+            choice.want.len()
+        };
+        assert_eq!([left(&[0, 1, 2], 2), left(&[0, 1, 2], 3), left(&[0, 2], 1), left(&[2, 0, 1], 2)], [2, 3, 2, 3]);
     }
 
     #[test]
