@@ -184,7 +184,7 @@ def what_does_not_fit_is_refused_in_one_line_that_says_what_to_do(t):
         c.wait('two PGs', lambda: len(c.json('pg', 'ls-by-pool', 'p')['pg_stats']) == 2)
         c.wait_clean()
         c.stop('osd.%d' % spare)
-        one_line(c.store('import', spare, file, rc=1), 'had 1 PGs', 'has 2', 'pg_num 1')
+        one_line(c.store('import', spare, file, rc=1), 'had 1 PGs', 'has 2', 'start the OSD that it came from')
         c.start('osd.%d' % spare)
         c.wait_clean()
         c.remove_pool('p')
