@@ -572,8 +572,7 @@ def a_pool_has_either_images_or_snapshots_of_its_own(t: Context) -> None:
     t.clients.run('rados', '-p', with_snapshots, 'mksnap', 's')
     create = ('rbd', '-p', with_snapshots, 'create', '--size', '4M', 'disk')
     assert native(t, *create).rc == t.clients.run(*create, rc=None).rc != 0
-    t.clients.run('rbd', 'config', 'pool', 'set', with_snapshots, 'rbd_validate_pool', 'false')
-    assert native(t, *create).rc == 0
+    assert native(t, *create, '--rbd_validate_pool=false').rc == 0
 
 
 @test
