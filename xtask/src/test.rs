@@ -17,7 +17,6 @@ pub const PROFILE: &str = "sweep";
 /// Seconds for each kind of open-ended test.
 #[derive(Clone, Copy)]
 struct Shares {
-    clients: u32,
     crashes: u32,
     /// For each of these kinds of disk.
     power_cuts: u32,
@@ -28,6 +27,9 @@ struct Shares {
     long_scenarios: &'static [(&'static str, &'static str)],
     fuzz: u32,
 }
+
+/// For how long `test` starts client tests, beside the unit tests. `soak` runs all the others.
+const CLIENT_SECONDS: &str = "300";
 
 /// Stores bypass the page cache.
 const DIRECT: &[&str] = &[];
@@ -45,18 +47,9 @@ const LONG_SCENARIOS: &[(&str, &str)] = &[
     ("seeds: explain", "--explain"),
 ];
 
-const TEST: Shares = Shares {
-    clients: 120,
-    crashes: 15,
-    power_cuts: 8,
-    disks: &[DIRECT],
-    seeds: 5,
-    from: 1,
-    long_scenarios: &[],
-    fuzz: 8,
-};
+const TEST: Shares =
+    Shares { crashes: 15, power_cuts: 8, disks: &[DIRECT], seeds: 5, from: 1, long_scenarios: &[], fuzz: 8 };
 const SOAK: Shares = Shares {
-    clients: 240,
     crashes: 60,
     power_cuts: 15,
     disks: DISKS,
@@ -84,7 +77,7 @@ pub fn test() -> Result<bool> {
                 tally.skip("clients, crashes, power cuts", NOT_INSTALLED);
                 return;
             }
-            tally.step("clients", || clients(&["--seconds", &TEST.clients.to_string(), "--left", &left()]));
+            tally.step("clients", || clients(&["--seconds", CLIENT_SECONDS, "--left", &left()]));
             crashes(tally, TEST);
         });
         in_background();
@@ -116,7 +109,7 @@ pub fn soak() -> Result<bool> {
             }
             let rest = std::fs::read_to_string(left()).unwrap_or_default();
             if !rest.is_empty() {
-                tally.step("clients", || clients(&["--only", &rest, "--seconds", &SOAK.clients.to_string()]));
+                tally.step("clients", || clients(&["--only", &rest]));
             }
             crashes(&tally, SOAK);
             file_systems(&tally);
