@@ -27,7 +27,7 @@ use crate::superblock::Superblock;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
 /// How often something is read before it counts as damaged.
-pub const READ_TRIES: usize = 3;
+const READ_TRIES: usize = 3;
 
 /// Reads until that succeeds, at most [`READ_TRIES`] times. `drop_cached` makes the next attempt go to the disk.
 pub fn read_repeatedly<T, E>(mut read: impl FnMut() -> Result<T, E>, drop_cached: impl Fn()) -> Result<T, E> {

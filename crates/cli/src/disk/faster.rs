@@ -12,6 +12,7 @@ use types::error_chain;
 
 use super::scan;
 use crate::dir::{ClusterDir, Daemon, is_same};
+use crate::osd_folder::written_uuid;
 
 /// What the user gives.
 #[derive(Debug, Clone, Default, Args)]
@@ -113,10 +114,10 @@ pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool, unwanted:
 
 /// Whether a device is from an earlier store than that in an OSD's folder, which has no device for this purpose.
 fn is_retired(data: &Path, role: Role, device: &Path) -> bool {
-    let Ok(uuid) = fs::read_to_string(data.join("uuid")) else { return false };
+    let Some(uuid) = written_uuid(data) else { return false };
     store::is_linked(data)
         && !data.join(role.link()).is_symlink()
-        && store::identify(device).is_some_and(|found| found.uuid.to_string() != uuid.trim())
+        && store::identify(device).is_some_and(|found| found.uuid != uuid)
 }
 
 /// One device for each purpose: the only one, or that which the OSD's folder links to. Others were retired earlier.

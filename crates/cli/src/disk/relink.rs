@@ -3,13 +3,13 @@
 //! The links in its folder name a disk by its serial number. Virtual disks often have none, and then `/dev/vdb` may be another
 //! disk after each boot. What is on a disk says whose it is.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use store::Role;
 
 use super::{place, scan};
+use crate::osd_folder::written_uuid;
 
 /// Corrects each link in an OSD's folder that does not lead to its store, if another device of this machine has it. Also
 /// restores lost links if the OSD `has_disk`, because it would begin an empty store without them. Others need not wait for the
@@ -22,9 +22,9 @@ pub fn relink(data: &Path, has_disk: bool) -> Result<()> {
 }
 
 fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>) -> Result<()> {
-    let Ok(uuid) = fs::read_to_string(data.join("uuid")) else { return Ok(()) };
+    let Some(uuid) = written_uuid(data) else { return Ok(()) };
     let is_its = |device: &Path, role| {
-        let found = store::identify(device).filter(|found| found.role == role && found.uuid.to_string() == uuid.trim());
+        let found = store::identify(device).filter(|found| found.role == role && found.uuid == uuid);
         // The main device is linked first.
         let main = || store::identify(&data.join(Role::Block.link())).filter(|_| role != Role::Block);
         found.is_some_and(|found| !main().is_some_and(|main| main.uuid == found.uuid && found.is_outdated(&main)))
@@ -68,6 +68,8 @@ pub(super) fn only_one<'a>(all: &'a [PathBuf], link: &Path) -> Result<Option<&'a
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use store::{DevicePaths, Store};
     use types::Uuid;
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::data::OldBlock;
 use super::{Result, Stage};
-use crate::device::READ_TRIES;
+use crate::device::read_repeatedly;
 use crate::extent::Extent;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
 use crate::pack::{Packed, PackedExtent};
@@ -90,12 +90,12 @@ impl Stage<'_> {
     /// The data of an extent; `None` if it cannot be read.
     fn unpack(&mut self, extent: &Arc<Extent>) -> Option<&[u8]> {
         if self.unpacked.as_ref().is_none_or(|(known, _)| known.place() != extent.place()) {
-            let mut read = || {
+            let shared = self.shared;
+            let read = || {
                 let mut data = Vec::new();
-                let unpacked = self.stored(extent).and_then(|stored| extent.unpack(&stored, &mut data));
-                unpacked.inspect_err(|_| self.shared.drop_cached(&extent.runs)).ok().map(|()| data)
+                extent.unpack(&self.stored(extent)?, &mut data).map(|()| data)
             };
-            let data = (0..READ_TRIES).find_map(|_| read());
+            let data = read_repeatedly(read, || shared.drop_cached(&extent.runs)).ok();
             self.unpacked = Some((extent.clone(), data));
         }
         self.unpacked.as_ref()?.1.as_deref()
