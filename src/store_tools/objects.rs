@@ -86,7 +86,7 @@ pub fn remove(at: &StoreArg, pgid: &str, which: &Which<'_>, yes: bool) -> Result
     let (coll, oid) = (Coll::Pg(id), find(&store, id, which)?);
     let offline = Offline::open(&store)?;
     let whoami = offline.superblock.whoami;
-    let keys = store.omap_range(coll, &oid, None, usize::MAX).map_or(0, |(keys, _)| keys.len());
+    let keys = store.whole_omap(coll, &oid).map_or(0, |keys| keys.len());
     let bytes = store.stat(coll, &oid)?.map_or(0, |s| s.size);
     cli::say!("osd.{whoami} has {oid}: {bytes} bytes, {keys} omap keys");
     if let Some(snap @ 10..) = which.clone {

@@ -20,7 +20,7 @@ pub use coll::Coll;
 pub use compression::{Algorithm, Compression, CompressionMode, PoolCompression};
 pub use memstore::{ApplyError, MemStore};
 pub use read::{
-    BLOCK, CompressedSpace, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs,
+    BLOCK, CompressedSpace, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError, Statfs,
     blocks_touched, prefix_end,
 };
 pub use read_through::{ColdStore, ReadThrough};

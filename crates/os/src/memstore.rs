@@ -15,7 +15,8 @@ use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PgId, PoolId, SpgId};
 
 use crate::{
-    Coll, FasterDevices, OBJECT_SIZE_MAX, ObjectRead, ObjectStat, PoolSpace, ReadError, Statfs, Transaction, TxOp,
+    Coll, FasterDevices, OBJECT_SIZE_MAX, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError, Statfs, Transaction,
+    TxOp,
 };
 
 const PAGE: u64 = crate::BLOCK;
@@ -551,9 +552,10 @@ impl ObjectRead for MemStore {
         use std::ops::Bound::{Excluded, Unbounded};
         let Some(o) = self.omap_of(coll, oid)? else { return Ok((Vec::new(), false)) };
         let rest = o.omap.range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
-        let mut rest = rest.take_while(|(key, _)| before.is_none_or(|before| key.as_bytes() < before)).fuse();
-        let page = rest.by_ref().take(max).map(|(k, v)| (k.clone(), v.clone())).collect();
-        Ok((page, rest.next().is_some()))
+        let mut rest = rest.take_while(|(key, _)| before.is_none_or(|before| key.as_bytes() < before));
+        let mut page = OmapPage::new(max);
+        let _ = rest.try_for_each(|(key, value)| page.add(key.as_bytes(), value));
+        Ok(page.finish())
     }
 
     fn list(&self, coll: Coll, from: &GHObject, max: usize) -> Result<(Vec<GHObject>, Option<GHObject>), ReadError> {

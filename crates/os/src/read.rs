@@ -1,5 +1,7 @@
 //! The read interface for cores.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use denc::ByteStr;
 use sorted::SortedMap;
@@ -10,6 +12,41 @@ use crate::{Coll, Residency};
 
 /// The unit in which objects share data.
 pub const BLOCK: u64 = 4096;
+
+/// Collects the result of [`ObjectRead::omap_between`]. Callers do not know how large the values are, so a page also ends
+/// with the pair that takes it past a limit in bytes.
+#[derive(Debug)]
+pub struct OmapPage {
+    pairs: Vec<(ByteStr, Bytes)>,
+    max: usize,
+    bytes: usize,
+    has_more: bool,
+}
+
+impl OmapPage {
+    const BYTES_MAX: usize = 1 << 20;
+
+    /// For at most `max` pairs.
+    pub fn new(max: usize) -> Self {
+        Self { pairs: Vec::new(), max, bytes: 0, has_more: false }
+    }
+
+    /// Adds the next pair, unless the page is full.
+    pub fn add(&mut self, key: &[u8], value: &Bytes) -> ControlFlow<()> {
+        self.has_more = self.pairs.len() >= self.max || self.bytes >= Self::BYTES_MAX;
+        if self.has_more {
+            return ControlFlow::Break(());
+        }
+        self.bytes += key.len() + value.len();
+        self.pairs.push((key.into(), value.clone()));
+        ControlFlow::Continue(())
+    }
+
+    /// The pairs, and whether there are more.
+    pub fn finish(self) -> (Vec<(ByteStr, Bytes)>, bool) {
+        (self.pairs, self.has_more)
+    }
+}
 
 /// The numbers of the whole blocks of an object that ranges touch, in order and each once.
 pub fn blocks_touched(ranges: &IntervalSet, size: u64) -> impl Iterator<Item = u64> {
@@ -131,8 +168,8 @@ pub trait ObjectRead {
     /// Those of `keys` that exist.
     fn omap_values(&self, coll: Coll, oid: &GHObject, keys: &[ByteStr])
     -> Result<SortedMap<ByteStr, Bytes>, ReadError>;
-    /// Key-value pairs in order: those after `after` (from the first one if `None`), at most `max`; and whether there
-    /// are more.
+    /// Key-value pairs in order: those after `after` (from the first one if `None`), at most `max`, and fewer if they are
+    /// [large](OmapPage); and whether there are more.
     fn omap_range(
         &self,
         coll: Coll,
@@ -152,6 +189,18 @@ pub trait ObjectRead {
         before: Option<&[u8]>,
         max: usize,
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError>;
+
+    /// All pairs of an omap. Not for daemons: it may be very large.
+    fn whole_omap(&self, coll: Coll, oid: &GHObject) -> Result<Vec<(ByteStr, Bytes)>, ReadError> {
+        let mut all: Vec<(ByteStr, Bytes)> = Vec::new();
+        loop {
+            let (page, more) = self.omap_range(coll, oid, all.last().map(|(key, _)| key.as_bytes()), usize::MAX)?;
+            all.extend(page);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
 
     /// The objects of a collection from `from` on in `ghobject_t` order, at most `max`, and the next object if there
     /// are more.

@@ -267,8 +267,7 @@ impl CloneSearch {
 /// If it cannot be read.
 pub fn clone_index(store: &dyn ObjectRead) -> Result<(BTreeMap<HObject, Snaps>, usize), ReadError> {
     let (mut clones, mut by_snap) = (BTreeMap::new(), 0);
-    let (pairs, _) = store.omap_range(Coll::Meta, &mapper(), None, usize::MAX)?;
-    for (key, raw) in pairs {
+    for (key, raw) in store.whole_omap(Coll::Meta, &mapper())? {
         match unframed::<HObject, Snaps>(raw).filter(|_| key.as_bytes().starts_with(b"OBJ_")) {
             Some((clone, snaps)) => {
                 clones.insert(clone, snaps);

@@ -220,7 +220,7 @@ fn content(store: &MemStore, coll: Coll, oid: &GHObject) -> Option<Transaction> 
     let data = store.read(coll, &oid, 0, u64::MAX).ok()??;
     let attrs = store.attrs(coll, &oid).ok()??;
     let header = store.omap_header(coll, &oid).ok()?;
-    let (keys, _) = store.omap_range(coll, &oid, None, usize::MAX).ok()?;
+    let keys = store.whole_omap(coll, &oid).ok()?;
     let mut txn = Transaction::new();
     txn.push(TxOp::Remove { coll, oid: oid.clone() });
     txn.push(TxOp::Write { coll, oid: oid.clone(), off: 0, data, fadvise: 0 });

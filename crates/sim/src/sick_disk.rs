@@ -155,9 +155,7 @@ fn has(store: &dyn ObjectRead, soid: &HObject, version: EVersion) -> bool {
 }
 
 fn is_readable(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> bool {
-    !is_malformed(store, coll, oid)
-        && store.read(coll, oid, 0, u64::MAX).is_ok()
-        && store.omap_range(coll, oid, None, usize::MAX).is_ok()
+    !is_malformed(store, coll, oid) && store.read(coll, oid, 0, u64::MAX).is_ok() && store.whole_omap(coll, oid).is_ok()
 }
 
 /// The first unreadable object of each PG.

@@ -191,7 +191,7 @@ mod tests {
         let objects = |coll: Coll| store.list(coll, &GHObject::min(), usize::MAX).unwrap().0.into_iter();
         let object = |coll: Coll, oid: &GHObject| {
             let (data, attrs) = (store.read(coll, oid, 0, u64::MAX).unwrap(), store.attrs(coll, oid).unwrap());
-            format!("{coll} {oid} {data:?} {attrs:?} {:?}", store.omap_range(coll, oid, None, usize::MAX).unwrap())
+            format!("{coll} {oid} {data:?} {attrs:?} {:?}", store.whole_omap(coll, oid).unwrap())
         };
         let all = store.collections().into_iter().flat_map(|coll| objects(coll).map(move |oid| (coll, oid)));
         all.map(|(coll, oid)| object(coll, &oid)).collect()

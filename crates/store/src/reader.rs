@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::{Access, Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, ReadThrough, Residency, Statfs};
+use os::{
+    Access, Coll, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError, ReadThrough, Residency, Statfs,
+};
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
@@ -175,26 +177,18 @@ impl ObjectRead for Reader {
         before: Option<&[u8]>,
         max: usize,
     ) -> Result<(Vec<(ByteStr, Bytes)>, bool), ReadError> {
-        let mut page = Vec::new();
-        let mut more = false;
+        let mut page = OmapPage::new(max);
         let state = self.shared.read_state();
         let Some(id) = self.onode_in(&state, coll, oid)?.map(|o| o.omap_id).filter(|id| *id != 0) else {
-            return Ok((page, more));
+            return Ok(page.finish());
         };
         let (mut from, to) = key::omap_bounds(id, after.unwrap_or_default(), before);
         if after.is_some() {
             from.push(0);
         }
-        let scanned = state.layers.scan(None, Table::Omap, &from, &to, &mut |k, v| {
-            more = page.len() >= max;
-            if more {
-                return ControlFlow::Break(());
-            }
-            page.push((k[8..].into(), v.clone()));
-            ControlFlow::Continue(())
-        });
+        let scanned = state.layers.scan(None, Table::Omap, &from, &to, &mut |k, v| page.add(&k[8..], v));
         scanned.map_err(|e| self.shared.io_error(coll, oid, 0, e))?;
-        Ok((page, more))
+        Ok(page.finish())
     }
 
     fn list(&self, coll: Coll, from: &GHObject, max: usize) -> Result<(Vec<GHObject>, Option<GHObject>), ReadError> {

@@ -99,3 +99,12 @@ fn a_list_goes_on_where_it_stopped() {
     let (rest, end) = s.list(COLL, &next.expect("two are left"), 3).unwrap();
     assert_eq!((first.len(), rest.len(), end), (3, 2, None));
 }
+
+#[test]
+fn a_page_of_an_omap_ends_early_if_the_values_are_large() {
+    let keys = (0..5).map(|n| (ByteStr::from(n.to_string()), Bytes::from(vec![n; 600 << 10]))).collect();
+    let s = store(vec![TxOp::OmapSet { coll: COLL, oid: a(), keys }]);
+    let page = |after| s.omap_range(COLL, &a(), after, 1024).map(|(pairs, more)| (pairs.len(), more)).unwrap();
+    assert_eq!([page(None), page(Some(b"2")), page(Some(b"3"))], [(2, true), (2, false), (1, false)]);
+    assert_eq!(s.whole_omap(COLL, &a()).unwrap().len(), 5);
+}

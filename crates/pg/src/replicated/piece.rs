@@ -284,7 +284,7 @@ impl PgCopy {
         let mut last = Some(after.omap_recovered_to.clone()).filter(|key| !key.is_empty());
         let mut pairs: Vec<_> = env.store.omap_values(coll, oid, last.as_slice())?.into_iter().collect();
         loop {
-            // No more than it has so far, because the values may be large.
+            // No more than it has so far, because those that do not fit are read in vain.
             let page = entries.len().clamp(OMAP_FIRST_PAGE, OMAP_FIRST_PAGE.max(max - entries.len()));
             let (rest, more) = env.store.omap_range(coll, oid, last.as_ref().map(ByteStr::as_bytes), page)?;
             last = rest.last().map(|(key, _)| key.clone());

@@ -66,7 +66,7 @@ fn remove_every_other_omap(store: &Store) {
 
 fn assert_others_are_whole(store: &Store) {
     for n in (1..OMAPS).step_by(2) {
-        assert_eq!(store.omap_range(COLL, &object(n), None, usize::MAX).unwrap().0.len(), KEYS);
+        assert_eq!(store.whole_omap(COLL, &object(n)).unwrap().len(), KEYS);
     }
 }
 

@@ -248,7 +248,7 @@ pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, os
             let data = s.read(coll, &oid, 0, u64::MAX)?.expect("listed");
             let extents = s.extents(coll, &oid, 0, u64::MAX)?;
             let (attrs, header) = (s.attrs(coll, &oid)?, s.omap_header(coll, &oid)?);
-            let omap = s.omap_range(coll, &oid, None, usize::MAX)?;
+            let omap = s.whole_omap(coll, &oid)?;
             let mut sum = DefaultHasher::new();
             sum.write(&data);
             out.push(format!(

@@ -28,7 +28,7 @@ impl Cluster {
         for oid in self.named(osd, name) {
             let data = store.read(coll, &oid, 0, u64::MAX).expect("it can be read").unwrap_or_default();
             let attrs = store.attrs(coll, &oid).expect("it can be read").unwrap_or_default();
-            let (keys, _) = store.omap_range(coll, &oid, None, usize::MAX).expect("it can be read");
+            let keys = store.whole_omap(coll, &oid).expect("it can be read");
             txn.push(TxOp::Remove { coll, oid: oid.clone() });
             txn.push(TxOp::Write { coll, oid: oid.clone(), off: 0, data, fadvise: 0 });
             txn.push(TxOp::SetAttrs { coll, oid: oid.clone(), attrs });

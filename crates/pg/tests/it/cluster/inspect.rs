@@ -136,7 +136,7 @@ fn objects(store: &MemStore, pgid: SpgId) -> BTreeMap<GHObject, Bytes> {
     all.map(|oid| {
         let data = store.read(coll, &oid, 0, u64::MAX).expect("memory").unwrap_or_default();
         let attrs = store.attrs(coll, &oid).expect("memory");
-        let omap = store.omap_range(coll, &oid, None, usize::MAX).expect("memory");
+        let omap = store.whole_omap(coll, &oid).expect("memory");
         let header = store.omap_header(coll, &oid).expect("memory");
         (oid, format!("{data:?} {attrs:?} {omap:?} {header:?}").into())
     })
@@ -146,5 +146,5 @@ fn objects(store: &MemStore, pgid: SpgId) -> BTreeMap<GHObject, Bytes> {
 /// The index of clones.
 fn index(store: &MemStore) -> Vec<(denc::ByteStr, Bytes)> {
     let oid = GHObject::from(HObject { oid: "snapmapper".into(), pool: -1, ..HObject::default() });
-    store.omap_range(Coll::Meta, &oid, None, usize::MAX).expect("memory can be read").0
+    store.whole_omap(Coll::Meta, &oid).expect("memory can be read")
 }
