@@ -21,8 +21,8 @@ impl Primary {
         pg.info.stats.stats.sum.floor(0);
         if let Some(e) = entries.last() {
             self.note_backfill_sums(&e.soid, stats);
-            self.scrub.written(&e.soid, stats);
         }
+        self.scrub.written(&entries, stats);
         self.calc_trim_to(pg, env);
         for entry in entries {
             pg.snap_map.note_entry(&entry);

@@ -6,6 +6,7 @@ use sorted::SortedMap;
 use types::{HObject, OsdId};
 
 use super::compare::Finding;
+use super::later_writes::LaterWrites;
 use super::repairs::Repair;
 use super::verdict::Verdict;
 
@@ -26,6 +27,8 @@ pub(super) struct BadObjects {
     /// The heads of undecided clones that need a repair. Choosing a clone writes its head, and the info of a bad copy on the
     /// primary would then make the good ones look bad.
     pub damaged_heads: BTreeSet<HObject>,
+    /// For the objects in `repairs` and `undecided`.
+    pub later_writes: LaterWrites,
 }
 
 impl BadObjects {
@@ -40,6 +43,7 @@ impl BadObjects {
                 Verdict::Undecided(why) => {
                     *self.unrepairable.entry(why).or_default() += 1;
                     if self.undecided.len() < UNDECIDED_MAX {
+                        self.later_writes.follow(&finding.soid, finding.last_update);
                         self.undecided.push(finding);
                     }
                 }
@@ -49,9 +53,11 @@ impl BadObjects {
                     if self.undecided.last().is_some_and(|clone| clone.soid.head() == finding.soid) {
                         self.damaged_heads.insert(finding.soid.clone());
                     }
-                    match has_room {
-                        true => self.repairs.extend(Repair::of(&finding, whoami)),
-                        false => self.postponed += 1,
+                    if has_room {
+                        self.later_writes.follow(&finding.soid, finding.last_update);
+                        self.repairs.extend(Repair::of(&finding, whoami));
+                    } else {
+                        self.postponed += 1;
                     }
                 }
             }

@@ -20,6 +20,8 @@ use crate::log::PgLog;
 
 /// The most messages per chunk in the cluster log.
 const MESSAGES_MAX: usize = 32;
+/// The most digests that are recorded for a chunk, with a write for each. Later scrubs record those of further clones.
+const DIGESTS_MAX: usize = 256;
 
 /// What a scrub has found so far.
 #[derive(Debug, Default)]
@@ -74,12 +76,13 @@ impl Findings {
         }
         log_errors(pg.id.pgid, env, messages);
         // All members apply changes to what the primary's copy has, so the whole family must be consistent.
-        let of_family = |head: &HObject| found.iter().filter(|f| f.soid.is_same_family(head)).collect::<Vec<_>>();
-        digests.retain(|d| of_family(&d.soid).is_empty());
+        let inconsistent: BTreeSet<HObject> = found.iter().map(|f| f.soid.head()).collect();
+        digests.retain(|d| !inconsistent.contains(&d.soid.head()));
+        digests.truncate(DIGESTS_MAX);
         let corrected = if kind.repair { families.corrected } else { Vec::new() };
-        let (now, later): (Vec<_>, Vec<_>) = corrected.into_iter().partition(|c| of_family(&c.head).is_empty());
+        let (now, later): (Vec<_>, Vec<_>) = corrected.into_iter().partition(|c| !inconsistent.contains(&c.head));
         for CorrectedSnapset { head, .. } in later {
-            if of_family(&head).iter().all(|f| !matches!(f.verdict, Verdict::Undecided(_))) {
+            if !found.iter().any(|f| f.soid.is_same_family(&head) && matches!(f.verdict, Verdict::Undecided(_))) {
                 self.bad_snapsets.remove(&head);
                 self.repair_again = true;
             }
@@ -152,9 +155,12 @@ impl OmapStats {
 /// The newest log entry of each of these objects.
 fn newest_entries(log: &PgLog, objects: &BTreeSet<&HObject>) -> HashMap<HObject, Logged> {
     let mut newest = HashMap::new();
-    for e in log.entries().rev().filter(|e| !e.is_error() && objects.contains(&e.soid)) {
-        let entry = if e.is_delete() { Logged::Delete(e.version) } else { Logged::Write(e.version) };
-        newest.entry(e.soid.clone()).or_insert(entry);
+    // A chunk is a range of reversed hashes, and comparing these is much quicker than searching for each entry.
+    let positions = || objects.iter().map(|soid| soid.hash.reverse_bits());
+    let range = positions().min().unwrap_or(u32::MAX)..=positions().max().unwrap_or(0);
+    let is_wanted = |soid: &HObject| range.contains(&soid.hash.reverse_bits()) && objects.contains(soid);
+    for e in log.entries().rev().filter(|e| is_wanted(&e.soid) && !e.is_error()) {
+        newest.entry(e.soid.clone()).or_insert(Logged::of(e));
     }
     newest
 }

@@ -34,6 +34,7 @@ impl Primary {
             env.cluster_log(Level::Warn, text);
         }
         self.scrub.undecided = std::mem::take(&mut found.objects.undecided);
+        self.scrub.later_writes = std::mem::take(&mut found.objects.later_writes);
         self.scrub.damaged_heads = std::mem::take(&mut found.objects.damaged_heads);
         if repair && kind.deep {
             // The others are about to be repaired.

@@ -30,6 +30,7 @@ mod config;
 mod differences;
 mod finish;
 mod keep_copy;
+mod later_writes;
 mod member_read;
 mod pace;
 mod rebuild_snapset;
@@ -51,7 +52,7 @@ use std::time::Duration;
 use messages::{MOSDRepScrubMap, MOSDScrubReserve};
 use node::{Level, Now, Token};
 use types::dump::Dump;
-use types::{HObject, ObjectStatSum, OsdId, pg_state, shard_error};
+use types::{HObject, LogEntry, ObjectStatSum, OsdId, pg_state, shard_error};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -67,6 +68,7 @@ pub(crate) use scan::{ReadResult, add_to_omap_digest};
 pub use slots::ScrubSlots;
 
 use compare::Finding;
+use later_writes::LaterWrites;
 use pace::Urgency;
 use repairs::Repairs;
 use replica::send_reserve;
@@ -132,6 +134,8 @@ pub(crate) struct Scrub {
     /// The heads whose snapsets are wrong on all copies, after a repair.
     bad_snapsets: BTreeSet<HObject>,
     pub repairs: Repairs,
+    /// For the objects that are undecided, or wait for their repair.
+    later_writes: LaterWrites,
     /// The last repair that was requested is incomplete.
     repair_failed: bool,
     /// Another repair must follow the current one.
@@ -190,10 +194,12 @@ impl Scrub {
         self.undecided.iter().filter(is_unreadable).map(|f| &f.soid).chain(self.repairs.unrecoverable())
     }
 
-    /// An object was written.
-    pub fn written(&mut self, soid: &HObject, stats: &ObjectStatSum) {
-        if let Some(run) = &mut self.run {
-            run.written(soid, stats);
+    /// An object was written, and perhaps its clones.
+    pub fn written(&mut self, entries: &[LogEntry], stats: &ObjectStatSum) {
+        entries.iter().for_each(|entry| self.later_writes.note(entry));
+        if let Some((run, last)) = self.run.as_mut().zip(entries.last()) {
+            entries.iter().for_each(|entry| run.found.objects.later_writes.note(entry));
+            run.written(&last.soid, stats);
         }
     }
 

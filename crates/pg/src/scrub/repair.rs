@@ -101,7 +101,9 @@ impl Primary {
     }
 
     fn start_repair(&mut self, pg: &mut PgCopy, env: &mut Env, mut repair: Repair) {
-        match repair.check(&pg.log) {
+        let check = repair.check(&pg.log, &self.scrub.later_writes);
+        self.scrub.later_writes.forget(&repair.copies.soid);
+        match check {
             Check::Start => {
                 let copies = repair.copies.clone();
                 self.scrub.repairs.started(repair);

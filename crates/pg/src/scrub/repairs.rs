@@ -9,7 +9,8 @@ use types::dump::Dump;
 use types::{EVersion, HObject, OsdId, PgId, ScrubShard, SnapId, SnapSet};
 
 use super::compare::Finding;
-use super::verdict::Verdict;
+use super::later_writes::LaterWrites;
+use super::verdict::{Logged, Verdict};
 use crate::bad_copies::BadCopies;
 use crate::env::{Env, PgOutput};
 use crate::log::PgLog;
@@ -91,23 +92,21 @@ impl Repair {
     }
 
     /// Checks whether the repair is still valid, and updates the version that the good copies have by now.
-    pub fn check(&mut self, log: &PgLog) -> Check {
-        let soid = &self.copies.soid;
-        let newest = log.newest(soid).map(|e| (e.version, e.is_delete()));
+    pub fn check(&mut self, log: &PgLog, later: &LaterWrites) -> Check {
+        let (last, written_until) = later.last(log, &self.copies.soid);
         if self.copies.is_delete {
-            return if newest == Some((self.copies.version, true)) { Check::Start } else { Check::Outdated };
+            return if last == Logged::Delete(self.copies.version) { Check::Start } else { Check::Outdated };
         }
-        // Writes up to the log's tail may have been to this object.
-        let is_written = newest.map_or(log.tail, |(v, _)| v) > self.last_update;
-        if is_written && newest.is_some_and(|(_, is_delete)| is_delete) {
+        let is_written = written_until > self.last_update;
+        if is_written && matches!(last, Logged::Delete(_)) {
             return Check::Deleted;
         }
         if is_written && (self.misled || self.chosen.is_some()) {
             return Check::Outdated;
         }
         // The log may have a later write that no copy has, and that the operator has given up.
-        if let Some((version, _)) = newest.filter(|_| self.chosen.is_none()) {
-            self.copies.version = version;
+        if last != Logged::Nothing && self.chosen.is_none() {
+            self.copies.version = written_until;
         }
         Check::Start
     }
@@ -367,23 +366,31 @@ mod tests {
     #[test]
     fn good_copies_have_the_version_of_the_last_write() {
         let mut repair = repair(false, 4);
-        assert_eq!(repair.check(&log(LogOp::Modify, 7)), Check::Start);
+        assert_eq!(repair.check(&log(LogOp::Modify, 7), &LaterWrites::default()), Check::Start);
         assert_eq!(repair.copies.version, EVersion::new(1, 7));
     }
 
     #[test]
     fn an_object_that_was_deleted_since_the_scrub_needs_no_repair() {
-        assert_eq!(repair(false, 4).check(&log(LogOp::Delete, 7)), Check::Deleted);
-        assert_eq!(repair(true, 4).check(&log(LogOp::Delete, 4)), Check::Start, "one copy was not deleted");
-        assert_eq!(repair(true, 4).check(&log(LogOp::Modify, 7)), Check::Outdated, "it was created again");
+        assert_eq!(repair(false, 4).check(&log(LogOp::Delete, 7), &LaterWrites::default()), Check::Deleted);
+        assert_eq!(
+            repair(true, 4).check(&log(LogOp::Delete, 4), &LaterWrites::default()),
+            Check::Start,
+            "one copy was not deleted"
+        );
+        assert_eq!(
+            repair(true, 4).check(&log(LogOp::Modify, 7), &LaterWrites::default()),
+            Check::Outdated,
+            "it was created again"
+        );
     }
 
     #[test]
     fn a_write_after_the_scrub_invalidates_a_choice_and_what_was_based_on_a_wrong_copy() {
         let chosen = Some(ChosenCopy { version: EVersion::new(1, 4), size: 0, data: None, omap: None });
         for repair in [Repair { misled: true, ..repair(false, 4) }, Repair { chosen, ..repair(false, 4) }] {
-            assert_eq!(repair.clone().check(&log(LogOp::Modify, 4)), Check::Start);
-            assert_eq!(repair.clone().check(&log(LogOp::Modify, 7)), Check::Outdated);
+            assert_eq!(repair.clone().check(&log(LogOp::Modify, 4), &LaterWrites::default()), Check::Start);
+            assert_eq!(repair.clone().check(&log(LogOp::Modify, 7), &LaterWrites::default()), Check::Outdated);
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use denc::to_bytes;
+use denc::{Encode, to_bytes};
 use sorted::SortedMap;
 use types::errno::{EAGAIN, EINVAL, ENOENT};
 use types::{
@@ -15,6 +15,8 @@ use crate::snap_map::push_escaped;
 
 /// The most findings that are stored. Further ones are only counted and logged.
 const FINDINGS_MAX: usize = 10_000;
+/// The same for their size. Each has all attributes of all copies, and snapsets can be large.
+const BYTES_MAX: usize = 16 << 20;
 
 /// Sorts in Ceph's order: by snapshot as text, then name, locator and namespace, escaped as in its keys.
 type Key = (String, Vec<u8>);
@@ -23,6 +25,8 @@ type Key = (String, Vec<u8>);
 pub struct Results {
     objects: SortedMap<Key, Bytes>,
     snapsets: SortedMap<Key, Bytes>,
+    /// The size of all that were added.
+    bytes: usize,
     /// Some findings are not listed.
     is_truncated: bool,
 }
@@ -39,19 +43,26 @@ fn key(id: &ScrubObjectId) -> Key {
 
 impl Results {
     pub fn add_object(&mut self, found: &InconsistentObject) {
-        if self.objects.len() < FINDINGS_MAX {
-            self.objects.insert(key(&found.object), to_bytes(found, types::features::ALL));
-        } else {
-            self.is_truncated = true;
+        if let Some(raw) = self.admit(self.objects.len(), found) {
+            self.objects.insert(key(&found.object), raw);
         }
     }
 
     pub fn add_snapset(&mut self, found: &InconsistentSnapset) {
-        if self.snapsets.len() < FINDINGS_MAX {
-            self.snapsets.insert(key(&found.object), to_bytes(found, types::features::ALL));
-        } else {
-            self.is_truncated = true;
+        if let Some(raw) = self.admit(self.snapsets.len(), found) {
+            self.snapsets.insert(key(&found.object), raw);
         }
+    }
+
+    /// Encodes a finding, if there is room for it beside `count` others of its kind.
+    fn admit(&mut self, count: usize, found: &impl Encode) -> Option<Bytes> {
+        if count >= FINDINGS_MAX || self.bytes >= BYTES_MAX {
+            self.is_truncated = true;
+            return None;
+        }
+        let raw = to_bytes(found, types::features::ALL);
+        self.bytes += raw.len();
+        Some(raw)
     }
 
     /// Whether nothing is wrong with an object, or no longer.
@@ -96,4 +107,21 @@ pub fn list(results: Option<&Results>, interval: Epoch, indata: Bytes) -> (i32, 
         }
     };
     (result, to_bytes(&answer, types::features::ALL))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_findings_are_stored_up_to_a_limit_and_then_no_object_is_cleared() {
+        let mut results = Results::default();
+        let object = |n: usize| HObject { oid: n.to_string().into(), ..HObject::default() };
+        for n in 0..20 {
+            assert_eq!(results.clears(&object(99)), n <= 16);
+            let (object, snapset) = ((&object(n)).into(), vec![0; 1 << 20].into());
+            results.add_snapset(&InconsistentSnapset { object, snapset, ..InconsistentSnapset::default() });
+        }
+        assert_eq!(results.snapsets.len(), 16);
+    }
 }

@@ -62,8 +62,9 @@ fn overlap_fits(ss: &SnapSet, clone: SnapId, size: u64) -> bool {
 /// it only means that no space counts as shared. `None` if nothing is wrong, or if a clone is missing or damaged.
 fn corrected(ss: &SnapSet, members: &[(&HObject, &ScrubObject)]) -> Option<SnapSet> {
     let mut fixed = ss.clone();
+    let members: BTreeMap<SnapId, &ScrubObject> = members.iter().map(|(soid, o)| (soid.snap, *o)).collect();
     for clone in &ss.clones {
-        let (_, o) = members.iter().find(|(soid, _)| soid.snap == *clone)?;
+        let o = members.get(clone)?;
         let oi: ObjectInfo = from_bytes(o.attrs.get(OI_ATTR.as_bytes())?.clone()).ok()?;
         if oi.size != o.size || o.read_error || o.stat_error {
             return None;
@@ -98,6 +99,7 @@ impl Family<'_> {
         let errors_before = self.out.errors;
         let snapset = head_member.and_then(|(_, o)| self.snapset(&head, o, &mut report));
         let corrected = snapset.as_ref().and_then(|ss| corrected(ss, members));
+        let listed: BTreeSet<SnapId> = snapset.iter().flat_map(|ss| &ss.clones).copied().collect();
         let mut bad_clones = Vec::new();
         let mut any_clone_is_bad = false;
         let mut present = SortedSet::new();
@@ -105,7 +107,7 @@ impl Family<'_> {
             present.insert(soid.snap);
             let mut own = InconsistentSnapset { object: (*soid).into(), ..InconsistentSnapset::default() };
             let oi = self.info(soid, o, &mut own);
-            let belongs = **soid == head || snapset.as_ref().is_some_and(|ss| ss.clones.contains(&soid.snap));
+            let belongs = **soid == head || listed.contains(&soid.snap);
             if belongs {
                 self.count(soid, oi.as_ref(), corrected.as_ref().or(snapset.as_ref()));
             }
@@ -114,7 +116,7 @@ impl Family<'_> {
                 continue;
             }
             match &snapset {
-                Some(ss) if ss.clones.contains(&soid.snap) => self.check_clone(ss, soid, oi.as_ref(), &mut own),
+                Some(ss) if listed.contains(&soid.snap) => self.check_clone(ss, soid, oi.as_ref(), &mut own),
                 _ => {
                     let ignored = head_member.is_some() && snapset.is_none();
                     let message = match ignored {

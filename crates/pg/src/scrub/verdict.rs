@@ -15,7 +15,7 @@
 //! If this does not decide, an operator must: see [`Verdict::Undecided`].
 
 use types::scrub_result::shard_error as se;
-use types::{EVersion, OsdId};
+use types::{EVersion, LogEntry, OsdId};
 
 use super::candidate::Candidate;
 
@@ -26,6 +26,12 @@ pub(crate) enum Logged {
     Nothing,
     Write(EVersion),
     Delete(EVersion),
+}
+
+impl Logged {
+    pub fn of(entry: &LogEntry) -> Self {
+        if entry.is_delete() { Self::Delete(entry.version) } else { Self::Write(entry.version) }
+    }
 }
 
 /// What must happen to the copies of an object.

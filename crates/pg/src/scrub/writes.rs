@@ -141,9 +141,8 @@ impl Primary {
         }
         if repair.copies.soid.is_head() {
             // After a write, the snapset from the time of the scrub would replace a newer one.
-            let Some(set) = repair.chosen_snapset.take().filter(|_| repair.check(&pg.log) == Check::Start) else {
-                return false;
-            };
+            let (set, later) = (repair.chosen_snapset.take(), &self.scrub.later_writes);
+            let Some(set) = set.filter(|_| repair.check(&pg.log, later) == Check::Start) else { return false };
             let head = &repair.copies.soid;
             let written = self.write_internally(pg, env, head, |op_env| Ok(ops::unshare_head(op_env, head, set)));
             return matches!(written, Ok(Some(_)));

@@ -1,0 +1,42 @@
+//! What has been written to objects since a scrub found them bad. The log cannot tell: in a busy PG, it is trimmed many times
+//! before the scrub ends, or an operator chooses a copy.
+
+use std::collections::BTreeMap;
+
+use types::{EVersion, HObject, LogEntry};
+
+use super::verdict::Logged;
+use crate::log::PgLog;
+
+#[derive(Debug, Default)]
+pub(crate) struct LaterWrites {
+    /// For each object, the PG's version when it was scrubbed, and its last write since then.
+    objects: BTreeMap<HObject, (EVersion, Logged)>,
+}
+
+impl LaterWrites {
+    /// Follows the writes to an object that was scrubbed when the PG had this version.
+    pub fn follow(&mut self, soid: &HObject, scrubbed: EVersion) {
+        self.objects.insert(soid.clone(), (scrubbed, Logged::Nothing));
+    }
+
+    pub fn forget(&mut self, soid: &HObject) {
+        self.objects.remove(soid);
+    }
+
+    /// Notes a new entry of the log.
+    pub fn note(&mut self, entry: &LogEntry) {
+        if let Some((_, last)) = self.objects.get_mut(&entry.soid).filter(|_| !entry.is_error()) {
+            *last = Logged::of(entry);
+        }
+    }
+
+    /// The last write to an object, as far as it is known, and a version after which it was certainly not written.
+    pub fn last(&self, log: &PgLog, soid: &HObject) -> (Logged, EVersion) {
+        let (scrubbed, noted) = self.objects.get(soid).copied().unwrap_or((log.tail, Logged::Nothing));
+        match log.newest(soid).map_or(noted, Logged::of) {
+            last @ (Logged::Write(version) | Logged::Delete(version)) => (last, version),
+            Logged::Nothing => (Logged::Nothing, scrubbed.min(log.tail)),
+        }
+    }
+}
