@@ -90,7 +90,7 @@ pub fn steps(pgs: &PgMap, map: &OsdMap, limits: Limits) -> Vec<Step> {
     steps
 }
 
-/// Returns whether `pgp_num` has to wait: a merge starts, or data would move that is still to be split, and then move again.
+/// Returns whether `pgp_num` has to wait: a merge starts or is under way, or data would move that is still to be split, and then move again.
 fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Limits, steps: &mut Vec<Step>) -> bool {
     if p.pg_num_target > p.pg_num {
         let has_peered = |s: &types::PgStat| s.state & (pg_state::ACTIVE | pg_state::PEERED) != 0;
@@ -104,7 +104,8 @@ fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Lim
     }
     let source = PgId::new(id, p.pg_num - 1);
     let Some(target) = source.parent() else { return false };
-    let mut ready = p.pg_num == p.pg_num_pending && p.pg_num != p.pgp_num;
+    let is_merging = p.pg_num != p.pg_num_pending;
+    let mut ready = !is_merging && p.pg_num != p.pgp_num;
     for pg in [source, target] {
         if map.pg_upmap.contains_key(&pg) || map.pg_upmap_items.contains_key(&pg) {
             steps.push(Step::ClearUpmap(pg));
@@ -114,7 +115,7 @@ fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Lim
     }
     let acting = |pg| pgs.pgs.get(&pg).map(|s| &s.acting);
     if !ready || acting(source) != acting(target) {
-        return false;
+        return is_merging;
     }
     steps.push(Step::PgNum(id, p.pg_num - 1));
     true
@@ -267,6 +268,8 @@ mod tests {
         assert_eq!(steps(&clean, &map(pool(8, 7, 4)), LIMITS), [Step::PgNum(1, 7)]);
         let pending = PgPool { pg_num_pending: 7, ..pool(8, 4, 4) };
         assert_eq!(steps(&clean, &map(pending), LIMITS), []);
+        let pending = PgPool { pg_num_pending: 7, ..pool(8, 7, 2) };
+        assert_eq!(steps(&clean, &map(pending), LIMITS), [], "the two must not move meanwhile");
         let mut unclean = pgs(8, ACTIVE_CLEAN);
         unclean.pgs.get_mut(&PgId::new(1, 3)).expect("there").state = pg_state::ACTIVE;
         assert_eq!(steps(&unclean, &map(pool(8, 4, 4)), LIMITS), []);

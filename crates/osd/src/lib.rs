@@ -188,6 +188,7 @@ pub struct Osd {
     slots: recovery::PgSlots,
     recovery: recovery::RecoveryQueue,
     scrubs: ScrubSlots,
+    snapsets: pg::DecodedSnapsets,
     space: pg::PeerSpace,
 }
 
@@ -241,6 +242,7 @@ impl Osd {
             slots: recovery::PgSlots::new(&cfg),
             recovery: recovery::RecoveryQueue::default(),
             scrubs: ScrubSlots::new(cfg.u64("osd_max_scrubs") as usize),
+            snapsets: pg::DecodedSnapsets::default(),
             space: pg::PeerSpace::default(),
             setup,
             cfg,

@@ -40,6 +40,7 @@ impl Osd {
             tracker: &mut self.tracker,
             refusals: &mut self.refusals,
             scrubs: &mut self.scrubs,
+            snapsets: &self.snapsets,
             space: &mut self.space,
             out: &mut self.pg_out,
         };
@@ -248,6 +249,7 @@ impl Osd {
             tracker: &mut self.tracker,
             refusals: &mut self.refusals,
             scrubs: &mut self.scrubs,
+            snapsets: &self.snapsets,
             space: &mut self.space,
             out: &mut self.pg_out,
         };

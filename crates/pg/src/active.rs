@@ -57,7 +57,14 @@ impl PgCopy {
     /// The newest write up to which this copy lacks nothing.
     pub(crate) fn complete_to(&self) -> EVersion {
         let Some(first) = self.missing.oldest_need() else { return self.info.last_update };
-        self.log.last_before(first).map_or(self.log.tail.min(first), |e| e.version)
+        let before = self.log.last_before(first).map_or(self.log.tail.min(first), |e| e.version);
+        // Without a log, as after a merge, the last write is also its tail.
+        if before < self.info.last_update { before } else { EVersion::ZERO }
+    }
+
+    /// Makes the info show that objects are missing. A primary asks only such copies which these are.
+    pub(crate) fn show_missing(&mut self) {
+        self.info.last_complete = self.info.last_complete.min(self.complete_to());
     }
 }
 
@@ -129,7 +136,9 @@ impl Primary {
         // It may be a backfill target because the authoritative log does not reach it, even if ours does, or because it
         // lacks many objects.
         let restarts = is_target && !info.is_incomplete();
-        let how = if info.last_update == pg.info.last_update && !info.is_empty() && !restarts {
+        // A merge with a part missing leaves the right version, but not the requests of that part.
+        let is_half_merged = info.last_backfill.is_min() && info.log_tail == info.last_update;
+        let how = if info.last_update == pg.info.last_update && !info.is_empty() && !restarts && !is_half_merged {
             Catchup::UpToDate
         } else if pg.log.tail > info.last_update || info.last_backfill == HObject::min() || restarts {
             restart_backfill(info, &pg.info);
@@ -266,7 +275,6 @@ impl Primary {
         pg.info.history.last_interval_started = pg.info.last_interval_started;
         pg.dirty.info = true;
         self.share_info(pg, env);
-        pg.check_merge(env);
         self.begin_recovery(pg, env);
         pg.stat_changed(env);
         pg.lift_pg_backoffs(env);

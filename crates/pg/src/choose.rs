@@ -6,6 +6,9 @@ use types::{EVersion, OsdId, PgInfo};
 
 use crate::interval::{UpActing, members};
 
+/// An OSD sets this bit in the `tid` of its notifies if it [leaves out](Choice::leave_out) full OSDs. Older versions send 0.
+pub(crate) const LEAVES_OUT_FULL: u64 = 1;
+
 /// The copy whose log is authoritative. `None` if no complete copy reaches the last interval that is
 /// known to have gone active. See doc/dev/osd_internals/last_epoch_started before changing this.
 pub fn best_info(infos: &SortedMap<OsdId, &PgInfo>, whoami: OsdId, allowed: impl Fn(OsdId) -> bool) -> Option<OsdId> {

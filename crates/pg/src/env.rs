@@ -16,6 +16,7 @@ use types::options::Config;
 use types::pool::MergeRole;
 use types::{EVersion, Epoch, GHObject, OsdId};
 
+use crate::decoded_snapsets::DecodedSnapsets;
 use crate::ops::RemoteCopy;
 use crate::refusals::Refusals;
 use crate::scrub::{ScrubConfig, ScrubSlots};
@@ -39,6 +40,7 @@ pub struct Env<'a> {
     pub refusals: &'a mut Refusals,
     pub scrubs: &'a mut ScrubSlots,
     pub space: &'a mut PeerSpace,
+    pub snapsets: &'a DecodedSnapsets,
     pub out: &'a mut Vec<PgOutput>,
 }
 

@@ -35,6 +35,7 @@ mod client;
 pub mod client_load;
 mod copy;
 mod create;
+mod decoded_snapsets;
 mod env;
 pub mod export_import;
 pub mod injected_bugs;
@@ -93,6 +94,7 @@ pub mod watch;
 
 pub use accesses::accesses;
 pub use client::waiting_op;
+pub use decoded_snapsets::DecodedSnapsets;
 pub use env::{ClockDelta, Env, MergeReady, PgConfig, PgOutput, Tokens};
 pub use lost::Lost;
 pub use op_counts::{Latency, OpCounts};

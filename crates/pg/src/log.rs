@@ -21,6 +21,9 @@ use types::{EVersion, HObject, LogDup, LogEntry, OpReturn, OsdReqId, PgLogData, 
 
 use crate::block_deque::BlockDeque;
 
+/// A merged PG remembers at most so many times as many requests as another one.
+const MERGED_DUPS_FACTOR: usize = 4;
+
 /// What the log remembers of a request that was carried out.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recorded {
@@ -338,7 +341,11 @@ impl PgLog {
                 }
             }
         }
-        *self = Self::new(head, head, Vec::new(), by_request.into_values().collect());
+        // They would pile up in a quiet pool that shrinks a lot, and a split copies all of them to each new PG.
+        let mut dups: Vec<LogDup> = by_request.into_values().collect();
+        dups.sort_by_key(|dup| std::cmp::Reverse(dup.version.version));
+        dups.truncate(dups_tracked.saturating_add(1).saturating_mul(MERGED_DUPS_FACTOR));
+        *self = Self::new(head, head, Vec::new(), dups);
         self.changed = changed;
         self.changed_dups = changed_dups;
         self.changed_dups.extend(self.dups.iter().map(dup_id));
@@ -606,6 +613,19 @@ mod tests {
         assert_eq!((code(entry(3).reqid), code(of_b(3)), code(of_b(6))), (Some(3), Some(-1), Some(-1)));
         let (set, dups, removed) = keys(&a.take_changes());
         assert_eq!((set, dups.len(), removed), (vec![], 8, 8));
+    }
+
+    #[test]
+    fn after_many_merges_only_the_newest_requests_of_each_pg_are_left() {
+        let of = |inc: i32, v: u64| OsdReqId { inc, ..entry(v).reqid };
+        let mut merged = log(1..=10);
+        for inc in 1..=20 {
+            let mut other = PgLog::default();
+            (1..=10).for_each(|v| other.append(LogEntry { reqid: of(inc, v), ..entry(v) }));
+            merged.absorb(vec![other], merged.head, 10);
+        }
+        assert_eq!(merged.dups.len(), 44);
+        assert!((1..=20).all(|inc| merged.request(&of(inc, 9)).is_some()));
     }
 
     #[test]

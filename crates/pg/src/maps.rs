@@ -175,6 +175,7 @@ impl PgCopy {
         if was.acting_primary != self.ua.acting_primary {
             h.same_primary_since = epoch;
         }
+        self.show_missing();
         self.dirty.big = true;
         self.flush = (self.last_submitted > self.last_committed).then_some(self.last_submitted);
         self.note_mapping(epoch);

@@ -36,8 +36,9 @@ fn check_overlap(log: &PgLog, theirs: &PgLogData) -> Result<(), NoOverlap> {
 ///
 /// Ceph assumes that both have the write with which the shorter log begins, since only what all members have on disk is
 /// trimmed. That is not true for an OSD that wrote alone, was declared lost, and comes back. After a split that write
-/// may have gone to another PG with its object; then we do as Ceph.
-pub fn common_point(log: &PgLog, theirs: &PgLogData, split: Epoch) -> Option<EVersion> {
+/// may have gone to another PG with its object; then we do as Ceph, unless it is later than `their_tail`. That is where the
+/// sender's whole log begins, so the write is one of this PG.
+pub fn common_point(log: &PgLog, theirs: &PgLogData, their_tail: EVersion, split: Epoch) -> Option<EVersion> {
     if log.head == theirs.head {
         // Neither may have an entry of it, if that went to another PG with a split.
         return Some(log.head);
@@ -51,7 +52,8 @@ pub fn common_point(log: &PgLog, theirs: &PgLogData, split: Epoch) -> Option<EVe
     }
     let here = limit == log.tail || log.find(limit).is_some();
     let there = limit == theirs.tail || theirs.log.iter().any(|e| e.version == limit);
-    (here && there || limit.epoch < split).then_some(limit)
+    let may_have_left = limit.epoch < split && (here || limit <= their_tail);
+    (here && there || may_have_left).then_some(limit)
 }
 
 /// Replaces our log by the authoritative one, of which `theirs` is the newer part. Gives the objects to remove from the
@@ -69,7 +71,8 @@ pub fn merge_log(
     check_overlap(log, &theirs)?;
     let no_overlap =
         NoOverlap { ours_tail: log.tail, ours_head: log.head, theirs_tail: theirs.tail, theirs_head: theirs.head };
-    let cut = common_point(log, &theirs, info.history.last_epoch_split).ok_or(no_overlap)?;
+    // The primary has decided that the logs can be joined.
+    let cut = common_point(log, &theirs, theirs.tail, info.history.last_epoch_split).ok_or(no_overlap)?;
     let mut removed = Vec::new();
     let our_tail = log.tail;
     let (older, newer): (Vec<LogEntry>, Vec<LogEntry>) = theirs.log.into_iter().partition(|e| e.version <= our_tail);
@@ -119,7 +122,9 @@ pub fn replica_missing(log: &PgLog, their_info: &mut PgInfo, theirs: &PgLogData,
         // Our log does not reach it: it can only be backfilled, but may have objects that others lack.
         return true;
     }
-    let Some(common) = common_point(log, theirs, their_info.history.last_epoch_split) else { return false };
+    let Some(common) = common_point(log, theirs, their_info.log_tail, their_info.history.last_epoch_split) else {
+        return false;
+    };
     let split = theirs.log.iter().position(|e| e.version > common).unwrap_or(theirs.log.len());
     let divergent: Vec<LogEntry> = theirs.log.iter().skip(split).cloned().collect();
     merge_divergent(log, their_missing, their_info, common, divergent);
@@ -293,7 +298,7 @@ mod tests {
         let mine = copy(vec![old.clone(), write("a", v(4, 2), v(3, 1))]);
         let theirs = copy(vec![old, write("a", v(5, 2), v(3, 1))]);
         let data = theirs.log.copy_after(EVersion::ZERO);
-        assert_eq!(common_point(&mine.log, &data, 0), Some(v(3, 1)));
+        assert_eq!(common_point(&mine.log, &data, data.tail, 0), Some(v(3, 1)));
     }
 
     #[test]
@@ -301,8 +306,8 @@ mod tests {
         let mine = copy(vec![write("a", v(3, 1), EVersion::ZERO), write("a", v(9, 2), v(3, 1))]);
         let mut theirs = PgLogData { tail: v(5, 8), head: v(5, 9), ..PgLogData::default() };
         theirs.log.extend([write("a", v(5, 9), v(5, 8))]);
-        assert_eq!(common_point(&mine.log, &theirs, 0), None);
-        assert_eq!(common_point(&mine.log, &theirs, 6), Some(v(5, 8)));
+        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, 0), None);
+        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, 6), Some(v(5, 8)));
     }
 
     #[test]

@@ -12,32 +12,32 @@
 
 use os::{Coll, ObjectRead, ReadError, TxOp};
 use types::pool::PgMergeMeta;
-use types::{GHObject, HObject, IntervalSet, PgInfo, PgPool, SpgId};
+use types::{EVersion, GHObject, HObject, IntervalSet, PgInfo, PgPool, SpgId, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, MergeReady, PgOutput};
 use crate::persist::{self, Dirty};
 use crate::pg::{Pg, Role};
-
-/// Whether a copy is complete, at the version that the monitors were told.
-fn is_whole(info: &PgInfo, expected: Option<types::EVersion>) -> bool {
-    info.last_complete == info.last_update
-        && !info.is_incomplete()
-        && !info.dne()
-        && expected.is_none_or(|v| v == info.last_update)
-}
+use crate::reserve::Stage;
 
 impl PgCopy {
+    /// Whether this copy is complete, at the version that the monitors were told.
+    fn is_whole(&self, expected: Option<EVersion>) -> bool {
+        let info = &self.info;
+        let lacks_objects = info.has_missing() || !self.missing.is_empty() || info.is_incomplete();
+        !lacks_objects && !info.dne() && expected.is_none_or(|v| v == info.last_update)
+    }
+
     /// Merges info, history and log of the sources into this copy.
     fn join(&mut self, env: &Env, pool: &PgPool, all_here: bool, sources: Vec<Self>) {
         let meta = &pool.last_pg_merge_meta;
         let told = meta.source_pgid != PgMergeMeta::default().source_pgid;
         let as_told = |version| told.then_some(version);
-        let mut whole = is_whole(&self.info, as_told(meta.target_version));
-        whole &= !told || meta.source_pgid.parent() == Some(self.id.pgid);
-        whole &= all_here;
+        // An OSD that has skipped maps sees only the last of the pool's merges.
+        let is_about_us = !told || meta.source_pgid.parent() == Some(self.id.pgid);
+        let mut whole = is_about_us && all_here && self.is_whole(as_told(meta.target_version));
         for source in &sources {
-            whole &= is_whole(&source.info, as_told(meta.source_version));
+            whole &= source.is_whole(as_told(meta.source_version));
             whole &= !told || source.id.pgid == meta.source_pgid;
         }
         let was_here = self.info.history.epoch_created != 0;
@@ -61,7 +61,7 @@ impl PgCopy {
             self.leases.split_from(&source.leases);
             logs.push(source.log);
         }
-        if !was_here {
+        if !was_here && (is_about_us || self.info.history.epoch_created == 0) {
             self.adopt_history(meta);
         }
         self.info.last_complete = self.info.last_update;
@@ -82,10 +82,12 @@ impl PgCopy {
         self.pool.pending_merge(self.id.pgid).is_some()
     }
 
-    /// All members are active: tells the monitors if there are too few to merge.
-    pub(crate) fn check_merge(&mut self, env: &mut Env) {
+    /// Calls a merge off if the PG will not be clean soon, since clients wait meanwhile. All members are active.
+    pub(crate) fn check_merge(&mut self, env: &mut Env, stage: &Stage) {
+        let is_held = *stage == Stage::Recovering && self.map.test_flag(osdmap_flag::NORECOVER);
+        let takes_long = is_held || stage.is_backfill() || matches!(stage, Stage::NotRecovering(_));
         if let Some(role) = self.pool.pending_merge(self.id.pgid)
-            && self.actingset().len() != usize::from(self.pool.size)
+            && (takes_long || self.actingset().len() != usize::from(self.pool.size))
         {
             env.out.push(PgOutput::Merge { role, ready: None });
         }

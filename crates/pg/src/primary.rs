@@ -10,6 +10,7 @@ use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, OsdId, PgInfo};
 
 use crate::backfill::Backfill;
+use crate::choose::LEAVES_OUT_FULL;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::missing::Missing;
@@ -81,6 +82,8 @@ pub(crate) struct Peers {
     pub keep_old_data: SortedSet<OsdId>,
     /// Members that know [`os::TxOp::SpliceAttr`].
     pub splice_attrs: SortedSet<OsdId>,
+    /// Those that would not hand the PG back to a full OSD for its longer log.
+    pub leave_out_full: SortedSet<OsdId>,
 }
 
 #[derive(Debug)]
@@ -154,7 +157,10 @@ impl Primary {
 
     pub fn on_message(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, tid: u64, body: Body) {
         match body {
-            Body::MOSDPGNotify2(m) => self.on_notify(pg, env, from, m.notify),
+            Body::MOSDPGNotify2(m) => {
+                self.peers.leave_out_full.extend((tid & LEAVES_OUT_FULL != 0).then_some(from));
+                self.on_notify(pg, env, from, m.notify);
+            }
             Body::MOSDPGInfo2(m) => self.on_info(pg, env, from, tid, &m),
             Body::MOSDPGLog(m) => self.on_log(pg, env, from, *m),
             Body::MOSDPGLeaseAck(m) => self.on_lease_ack(pg, env, from, m),

@@ -12,6 +12,7 @@ use messages::{Body, MOSDPGInfo2, MOSDPGLog, MOSDPGNotify2, Message};
 use node::{Level, Token};
 use types::{EVersion, Epoch, HObject, OsdId, PgInfo, PgNotify, PgQuery, PgQueryKind};
 
+use crate::choose::LEAVES_OUT_FULL;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
 use crate::merge_log::{merge_log, rewind_divergent};
@@ -317,7 +318,8 @@ impl Replica {
 }
 
 /// What the primary is told of this copy.
-pub(crate) fn notify(pg: &PgCopy, query_epoch: Epoch) -> MOSDPGNotify2 {
+pub(crate) fn notify(pg: &PgCopy, query_epoch: Epoch) -> Message {
+    debug_assert!(pg.missing.is_empty() || pg.info.has_missing(), "{} hides its missing objects", pg.id);
     let notify = PgNotify {
         query_epoch,
         epoch_sent: pg.map.epoch,
@@ -325,7 +327,7 @@ pub(crate) fn notify(pg: &PgCopy, query_epoch: Epoch) -> MOSDPGNotify2 {
         past_intervals: pg.past.clone(),
         ..PgNotify::default()
     };
-    MOSDPGNotify2 { spgid: pg.id, notify }
+    Message::new(MOSDPGNotify2 { spgid: pg.id, notify }).with_tid(LEAVES_OUT_FULL)
 }
 
 /// Whether a log that is to replace ours is valid.

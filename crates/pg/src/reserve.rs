@@ -88,7 +88,7 @@ mod priority {
 }
 
 impl Stage {
-    fn is_backfill(&self) -> bool {
+    pub fn is_backfill(&self) -> bool {
         matches!(
             self,
             Self::WaitLocalBackfillReserved
@@ -109,6 +109,7 @@ impl Primary {
 
     pub(crate) fn set_stage(&mut self, pg: &mut PgCopy, env: &mut Env, stage: Stage) {
         if let Some(active) = self.active() {
+            pg.check_merge(env, &stage);
             active.stage = stage;
         }
         pg.note_state(env, self.state_name());

@@ -82,7 +82,7 @@ impl PgCopy {
             return context.ssc.clone();
         }
         let raw = env.store.attr(self.coll(), &head.into(), SS_ATTR.as_bytes()).ok().flatten();
-        raw.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default()
+        raw.and_then(|raw| env.snapsets.decode(raw)).unwrap_or_default()
     }
 
     /// Whether a scrub has found errors. Then recovery does not build on what a copy has already.
@@ -194,7 +194,8 @@ impl Primary {
         family: &SnapSet,
         info: &mut ObjectRecoveryInfo,
     ) {
-        if !self.scrub.repairs.is_repairing(&info.soid) {
+        // The first release would also share holes.
+        if !self.scrub.repairs.is_repairing(&info.soid) && self.peers.keep_old_data.contains(&osd) {
             let has = |clone: &HObject| self.has_clone(osd, clone) && !self.recovery.is_settling(clone);
             pg.leave_out_shared(env, family, info, has);
         }

@@ -19,7 +19,6 @@ mod target;
 mod walk;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use messages::{MOSDPGBackfill, MOSDPGBackfillRemove, MOSDPGScan};
 use node::Level;
@@ -111,9 +110,7 @@ impl Primary {
             self.list_ours(pg, env, from)?;
         }
         self.backfill.skip_done(&self.peers.info);
-        // The snapset of the last clone. A large one would not stay among the contexts, and be decoded for each.
-        let mut family: Option<(HObject, Arc<SnapSet>)> = None;
-        while *started < max && self.backfill.scanning().is_empty() {
+        while *started < max && self.backfill.scanning().is_empty() && !self.backfill.is_far_ahead() {
             match self.backfill.next(&self.peers.info) {
                 Next::List(from) => {
                     if self.postpones_listing(pg, env, &from) {
@@ -147,10 +144,8 @@ impl Primary {
                         self.send_to_targets(pg, env, &soid, version, &lacking);
                     }
                     // At the end, the targets get the sums of the whole PG.
-                    family.take_if(|(member, _)| !member.is_same_family(&soid));
-                    let set =
-                        soid.is_snap().then(|| &*family.get_or_insert_with(|| (soid.clone(), pg.family(env, &soid))).1);
-                    let sum = pg.sums_of(env, &soid, set).unwrap_or_default();
+                    let set = soid.is_snap().then(|| pg.family(env, &soid));
+                    let sum = pg.sums_of(env, &soid, set.as_deref()).unwrap_or_default();
                     self.backfill.pass(soid, sum);
                     self.recovery.prefetch.step_taken();
                 }

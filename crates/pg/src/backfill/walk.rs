@@ -16,6 +16,8 @@ use types::{EVersion, HObject, ObjectStatSum, OsdId, PgInfo};
 use crate::injected_bugs::{self, Bug};
 use crate::log::PgLog;
 
+/// How many objects the walk may be ahead of the first one that is on its way.
+const PASSED_MAX: usize = 10_000;
 /// How many objects are done, or bytes, before a target is told to remember how far it is. A target that
 /// restarts is compared, not copied, from there on: little is lost with what it was not told.
 const TOLD_OBJECTS: usize = 32;
@@ -241,6 +243,11 @@ impl Backfill {
         Next::Copy { soid: soid.clone(), version: *version, lacking }
     }
 
+    /// Whether the walk must wait for a slow object, because everything after that stays in memory until it has arrived.
+    pub(super) fn is_far_ahead(&self) -> bool {
+        self.passed.len() >= PASSED_MAX && !self.in_flight.is_empty()
+    }
+
     /// An object goes to the targets; from now on they follow what is written to it.
     pub(super) fn send(&mut self, soid: &HObject) {
         self.awaited = None;
@@ -437,6 +444,19 @@ mod tests {
         }
         assert_eq!(b.advance(true).reached, Some(HObject::max()));
         said
+    }
+
+    #[test]
+    fn the_walk_does_not_get_far_ahead_of_a_slow_object() {
+        let mut b = Backfill::default();
+        b.send(&object("slow"));
+        for n in 0..PASSED_MAX {
+            assert!(!b.is_far_ahead());
+            b.pass(object(&format!("small{n}")), ObjectStatSum::default());
+        }
+        assert!(b.is_far_ahead());
+        b.arrived(&object("slow"));
+        assert!(!b.is_far_ahead());
     }
 
     #[test]

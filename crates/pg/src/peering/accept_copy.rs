@@ -197,7 +197,7 @@ impl Replica {
         pg.accept(env);
         pg.write_metadata();
         let after = Some(pg.submit(env));
-        let msg = replica::notify(pg, m.query_epoch).into();
+        let msg = replica::notify(pg, m.query_epoch);
         env.out.push(PgOutput::ToOsd { osd: from, msg, after });
     }
 }

@@ -48,8 +48,9 @@ impl Primary {
             is_full && !pg.is_up_member(osd) && self.lacks_objects(pg, osd, infos[&osd], infos[&auth])
         };
         // Its log may be the longest, but as the primary it could not be left out.
+        let can_replace = |o: OsdId| !blocks_backfill(o) && (o == pg.whoami || self.peers.leave_out_full.contains(&o));
         let other =
-            blocks_backfill(auth).then(|| choose::best_info(&infos, pg.whoami, |o| allowed(o) && !blocks_backfill(o)));
+            blocks_backfill(auth).then(|| choose::best_info(&infos, pg.whoami, |o| allowed(o) && can_replace(o)));
         let auth = other.flatten().filter(|o| infos[o].last_update == infos[&auth].last_update).unwrap_or(auth);
         let size = usize::from(pg.pool.size);
         let force = env.cfg.force_auth_primary_missing_objects;
@@ -152,7 +153,7 @@ impl Primary {
     /// Takes over the authoritative log (Ceph: `proc_master_log`).
     fn take_master_log(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: MOSDPGLog) -> bool {
         let theirs = m.info;
-        if common_point(&pg.log, &m.log, pg.info.history.last_epoch_split).is_none() {
+        if common_point(&pg.log, &m.log, theirs.log_tail, pg.info.history.last_epoch_split).is_none() {
             let ours = pg.info.clone();
             pg.note_cut_off(env, pg.whoami, &ours);
             // The next primary must know that too, or it would ask us to lead again.
@@ -169,6 +170,7 @@ impl Primary {
             }
         };
         pg.remove_objects(removed);
+        pg.show_missing();
         pg.dirty.big = true;
         pg.info.last_epoch_started = pg.info.last_epoch_started.max(theirs.last_epoch_started);
         pg.info.last_interval_started = pg.info.last_interval_started.max(theirs.last_interval_started);

@@ -216,15 +216,14 @@ fn a_copy_whose_deletion_was_interrupted_by_a_restart_can_be_merged() {
     assert!(c.pg(0).expect("the PG").info().last_backfill.is_min());
 }
 
-#[test]
-fn a_half_that_is_not_here_makes_an_empty_target_of_the_other() {
-    let mut c = cluster();
-    let mut child = split(&mut c, 0);
+/// Merges the child into a target that is not here.
+fn merge_without_target(c: &mut Cluster, meta: PgMergeMeta) -> Pg {
+    let mut child = split(c, 0);
     let before = c.map();
     c.with_env(0, &before, |_, env| child.leave(env));
     // As if this OSD had the source only: its objects go where the target's would be.
     let target = PgId::new(1, 0);
-    c.set_pg_num(1, PgMergeMeta { source_pgid: child_id().pgid, last_epoch_clean: 3, ..PgMergeMeta::default() });
+    c.set_pg_num(1, meta);
     let map = c.map();
     let host = c.hosts.get_mut(&0).expect("the host");
     let mut gone = os::Transaction::new();
@@ -236,12 +235,27 @@ fn a_half_that_is_not_here_makes_an_empty_target_of_the_other() {
     host.live.apply(&gone).expect("it was empty");
     host.pg = None;
     let pg = c.with_env(0, &before, |_, env| Pg::placeholder(target.into(), env));
-    let pg = c.with_env(0, &map, |_, env| {
+    c.with_env(0, &map, |_, env| {
         let mut pg = pg;
         pg.absorb(env, &[child_id()], vec![child]).expect("the store can be read");
         pg.advance_map(env);
         pg
-    });
+    })
+}
+
+#[test]
+fn a_copy_that_has_skipped_its_merge_does_not_take_the_history_of_a_later_one() {
+    let meta =
+        PgMergeMeta { source_pgid: PgId::new(1, 3), last_epoch_started: 4, last_epoch_clean: 4, ..Default::default() };
+    let pg = merge_without_target(&mut cluster(), meta);
+    assert_eq!((pg.info().history.last_epoch_started, pg.info().last_backfill.is_min()), (3, true));
+}
+
+#[test]
+fn a_half_that_is_not_here_makes_an_empty_target_of_the_other() {
+    let mut c = cluster();
+    let meta = PgMergeMeta { source_pgid: child_id().pgid, last_epoch_clean: 3, ..PgMergeMeta::default() };
+    let pg = merge_without_target(&mut c, meta);
     assert!(pg.info().last_backfill.is_min() && !pg.info().dne());
     assert!(!objects(&c.hosts[&0].live, pgid()).is_empty());
 }

@@ -125,8 +125,10 @@ pub struct Cluster {
     pub spliced: usize,
     /// Bytes of data that PGs have had read.
     pub bytes_read: u64,
-    /// An OSD that confirms its activation as older versions do.
+    /// An OSD that names none of its abilities, like older versions.
     pub older: Option<OsdId>,
+    /// What the primary has last said about a merge.
+    pub ready_to_merge: Option<bool>,
     /// The sources of copies do not answer, as if they were in a PG that is down.
     pub sources_are_down: bool,
     /// What flow control counts for the ops that the last call has left unanswered.
@@ -201,6 +203,7 @@ impl Cluster {
             spliced: 0,
             bytes_read: 0,
             older: None,
+            ready_to_merge: None,
             sources_are_down: false,
             most_keys_removed: 0,
             most_objects_removed: 0,
@@ -310,6 +313,7 @@ impl Cluster {
             tracker: &mut tracker,
             refusals: &mut self.refusals,
             scrubs: &mut scrubs,
+            snapsets: &pg::DecodedSnapsets::default(),
             space: &mut space,
             out: &mut out,
         };
@@ -356,7 +360,7 @@ impl Cluster {
                     host.held.push((t, output));
                 }
                 PgOutput::ToOsd { osd: to, mut msg, .. } => {
-                    if self.older == Some(osd) && matches!(msg.body, Body::MOSDPGInfo2(_)) {
+                    if self.older == Some(osd) && matches!(msg.body, Body::MOSDPGInfo2(_) | Body::MOSDPGNotify2(_)) {
                         msg.tid = 0;
                     }
                     if let Body::MOSDPGPull(m) = &mut msg.body
@@ -421,8 +425,8 @@ impl Cluster {
                 PgOutput::StatChanged => {
                     self.news.insert(osd);
                 }
+                PgOutput::Merge { ready, .. } => self.ready_to_merge = Some(ready.is_some()),
                 PgOutput::PgTempDone
-                | PgOutput::Merge { .. }
                 | PgOutput::MergeOff
                 | PgOutput::Created
                 | PgOutput::CancelLocal
