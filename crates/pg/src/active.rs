@@ -408,6 +408,9 @@ impl Primary {
             // Backfill may not continue for a long time.
             self.give_way(pg);
         }
+        if let Some(stage) = self.stage().filter(|_| self.all_activated()) {
+            pg.check_merge(env, stage);
+        }
         self.release_slots_if_too_full(pg, env);
         if self.all_activated()
             && self.needs_backfill()

@@ -124,6 +124,7 @@ impl Pg {
         if !stored.deleting {
             pg.drop_leftovers(env)?;
             pg.verify_missing(env)?;
+            pg.show_missing();
         }
         let mut pg = Self::with_role(pg);
         if stored.deleting {

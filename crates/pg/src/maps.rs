@@ -126,6 +126,8 @@ impl Primary {
             pg.last_peering_reset = pg.map.epoch;
             self.want_acting.clear();
             self.blocked_by.clear();
+            // Their infos say what they would have after following a log that may no longer be the authoritative one.
+            self.peers.missing.keys().copied().collect::<Vec<_>>().into_iter().for_each(|osd| self.forget_peer(osd));
             self.enter(pg, env, Phase::Reset);
         } else if self.is_active() {
             self.active_advance(pg, env, pool_before);

@@ -84,7 +84,7 @@ impl PgCopy {
 
     /// Calls a merge off if the PG will not be clean soon, since clients wait meanwhile. All members are active.
     pub(crate) fn check_merge(&mut self, env: &mut Env, stage: &Stage) {
-        let is_held = *stage == Stage::Recovering && self.map.test_flag(osdmap_flag::NORECOVER);
+        let is_held = !matches!(stage, Stage::Recovered | Stage::Clean) && self.map.test_flag(osdmap_flag::NORECOVER);
         let takes_long = is_held || stage.is_backfill() || matches!(stage, Stage::NotRecovering(_));
         if let Some(role) = self.pool.pending_merge(self.id.pgid)
             && (takes_long || self.actingset().len() != usize::from(self.pool.size))

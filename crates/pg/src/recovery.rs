@@ -12,7 +12,7 @@ use messages::{MOSDPGRecoveryDelete, MOSDPGRecoveryDeleteReply};
 use node::Token;
 use os::TxOp;
 use sorted::{SortedMap, SortedSet};
-use types::{EVersion, HObject, OsdId, PgShard, Version, osdmap_flag};
+use types::{EVersion, HObject, OsdId, PgShard, osdmap_flag};
 
 use crate::awaited::{AwaitedQueue, Direction};
 use crate::copy::{OnCommit, PgCopy};
@@ -667,9 +667,9 @@ impl PgCopy {
         env.send_osd(to, m);
     }
 
-    /// Whether this copy has carried out a write to the object that came after the PG's write number `since`.
-    pub(crate) fn has_later_write(&self, env: &Env, soid: &HObject, since: Version) -> bool {
-        let Some(newest) = self.log.newest(soid).filter(|e| e.version.version > since) else { return false };
+    /// Whether this copy has carried out a write to the object whose version `is_later`.
+    pub(crate) fn has_later_write(&self, env: &Env, soid: &HObject, is_later: impl Fn(EVersion) -> bool) -> bool {
+        let Some(newest) = self.log.newest(soid).filter(|e| is_later(e.version)) else { return false };
         let carried_out = (!newest.is_delete()).then_some(newest.version);
         !self.missing.contains(soid) && self.stored_version(env.store, soid).is_ok_and(|v| v == carried_out)
     }

@@ -180,7 +180,10 @@ impl Deleting {
         self.not_before = None;
         if next.is_none() || self.since_pause >= env.cfg.target_transaction_size {
             self.since_pause = 0;
-            self.not_before = (!env.cfg.delete_sleep.is_zero()).then(|| env.now.mono + env.cfg.delete_sleep);
+            // If the PG belongs here again, its peering waits for us.
+            let is_awaited = pg.map.pg_to_up_acting(pg.id.pgid).up.contains(&pg.whoami);
+            self.not_before =
+                (!env.cfg.delete_sleep.is_zero() && !is_awaited).then(|| env.now.mono + env.cfg.delete_sleep);
         }
         for oid in objects.into_iter().filter(|o| next.is_none() || !o.is_pgmeta()) {
             pg.txn.push(TxOp::Remove { coll, oid });

@@ -85,6 +85,18 @@ impl PgCopy {
         raw.and_then(|raw| env.snapsets.decode(raw)).unwrap_or_default()
     }
 
+    /// The same for a clone that is sent. If the snapset is damaged, our index of clones says which snapshots it has:
+    /// without them, the receiver would never trim it.
+    pub(crate) fn family_naming(&self, env: &Env, clone: &HObject) -> Arc<SnapSet> {
+        let mut family = self.family(env, clone);
+        if !family.clone_snaps.contains_key(&clone.snap)
+            && let Ok(snaps) = self.snap_map.current(env.store, clone)
+        {
+            Arc::make_mut(&mut family).clone_snaps.insert(clone.snap, snaps.iter().rev().copied().collect());
+        }
+        family
+    }
+
     /// Whether a scrub has found errors. Then recovery does not build on what a copy has already.
     pub(crate) fn has_scrub_errors(&self) -> bool {
         self.info.stats.stats.sum.num_scrub_errors != 0

@@ -67,7 +67,8 @@ impl Primary {
         let mut removals = SortedMap::new();
         let compared = self.compare_lists(pg, env, max, &mut started, &mut removals);
         self.send_removals(pg, env, removals);
-        self.move_last_backfill(pg, env, true);
+        // After an error, our list may lack the objects that were created since.
+        self.move_last_backfill(pg, env, compared.is_ok());
         match compared {
             Ok(()) => _ = self.blocked_by.remove(&pg.whoami),
             Err(e) => {

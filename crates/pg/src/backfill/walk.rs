@@ -234,7 +234,10 @@ impl Backfill {
         }
         let Some((soid, version)) = self.ours.objects.first_key_value() else { return Next::End };
         let lacks = |osd: &OsdId, list: &Interval| match list.objects.first_key_value() {
-            Some((theirs, at)) if theirs == soid => at != version && !injected_bugs::has(Bug::StaleBackfill),
+            // A copy whose info cannot be read has no version.
+            Some((theirs, at)) if theirs == soid => {
+                (at != version || at.is_zero()) && !injected_bugs::has(Bug::StaleBackfill)
+            }
             _ => infos.get(osd).is_some_and(|i| *soid > i.last_backfill),
         };
         let have = |list: &Interval| list.objects.get(soid).copied().unwrap_or_default();

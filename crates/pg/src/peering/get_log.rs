@@ -62,8 +62,14 @@ impl Primary {
             self.want_acting.clear();
             return Chosen::Nobody;
         }
-        // An operator's `primary-temp` can name an OSD that is not a member. Any request ends that.
-        if choice.want != pg.ua.acting || !pg.is_acting(pg.whoami) {
+        // An operator's `primary-temp` can name an OSD that is not a member, or whose log does not reach all members as that of
+        // the first one does. Any request ends that.
+        let tail = |osd: &OsdId| {
+            if *osd == pg.whoami { infos[&auth].log_tail } else { pg.log.tail.min(infos[&auth].log_tail) }
+        };
+        let can_lead = choice.want.first() == Some(&pg.whoami)
+            || pg.is_acting(pg.whoami) && choice.want.iter().all(|osd| infos[osd].last_update >= tail(osd));
+        if choice.want != pg.ua.acting || !can_lead {
             let want = if choice.want == pg.ua.up { Vec::new() } else { choice.want.clone() };
             self.want_acting = choice.want;
             env.out.push(PgOutput::PgTemp { want, forced: false });
@@ -137,6 +143,9 @@ impl Primary {
     }
 
     pub(super) fn got_log(&mut self, pg: &mut PgCopy, env: &mut Env, auth: OsdId, msg: Option<MOSDPGLog>) {
+        if msg.as_ref().is_some_and(|m| pg.needs_more_of(m)) {
+            return pg.ask(env, auth, PgQueryKind::FullLog, EVersion::ZERO);
+        }
         self.blocked_by.clear();
         if let Some(m) = msg
             && !self.take_master_log(pg, env, auth, m)
@@ -183,6 +192,12 @@ impl Primary {
 }
 
 impl PgCopy {
+    /// Whether the part of a log that was sent has no write in common with ours, though its older part may.
+    pub(super) fn needs_more_of(&self, m: &MOSDPGLog) -> bool {
+        let split = self.info.history.last_epoch_split.max(m.info.history.last_epoch_split);
+        m.log.tail > m.info.log_tail && common_point(&self.log, &m.log, m.info.log_tail, split).is_none()
+    }
+
     /// OSDs whose logs do not join the authoritative one, and that still have those logs.
     fn cut_off_now(&self, infos: &SortedMap<OsdId, &PgInfo>) -> SortedSet<OsdId> {
         let same = |osd: &OsdId, (tail, head): &(EVersion, EVersion)| {

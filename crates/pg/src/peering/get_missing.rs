@@ -41,7 +41,7 @@ impl Primary {
     }
 
     /// What to ask a member for, so that its divergent writes show: its log since it last went active. Writes before
-    /// that are agreed on.
+    /// that are agreed on, unless that activation was interrupted.
     pub(crate) fn missing_question(&self, osd: OsdId) -> Option<(PgQueryKind, EVersion)> {
         let info = self.peers.info.get(&osd)?;
         let since = EVersion::new(info.last_epoch_started, 0);
@@ -50,6 +50,9 @@ impl Primary {
 
     pub(super) fn got_missing(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: MOSDPGLog) {
         let Some(Peering { step: Step::GetMissing { requested }, .. }) = self.peering() else { return };
+        if requested.contains(&from) && pg.needs_more_of(&m) {
+            return pg.ask(env, from, PgQueryKind::FullLog, EVersion::ZERO);
+        }
         if !requested.remove(&from) {
             return;
         }

@@ -167,7 +167,7 @@ impl PgCopy {
         };
         let oi: ObjectInfo = denc::from_bytes(raw).ok()?;
         let ss = match soid.is_snap() {
-            true => self.family(env, soid),
+            true => self.family_naming(env, soid),
             false => ss.and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default(),
         };
         let copy_subset = if size > 0 { IntervalSet::from_iter([(0, size)]) } else { IntervalSet::new() };

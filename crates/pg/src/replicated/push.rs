@@ -4,7 +4,7 @@
 use messages::{MOSDPGPush, MOSDPGPushReply, Message, ObjectRecoveryProgress, PushReplyOp};
 use node::{Level, Token};
 use sorted::SortedMap;
-use types::{HObject, IntervalSet, OsdId, PgShard};
+use types::{EVersion, HObject, IntervalSet, OsdId, PgShard};
 
 use super::piece::{COUNTER_BITS, Piece, PieceState, Transfer, is_sane};
 use crate::awaited::Direction;
@@ -213,13 +213,12 @@ impl Replica {
                 continue;
             }
             let (soid, version) = (push.soid.clone(), push.recovery_info.version);
-            let since = match m.is_repair {
-                false => version.version,
+            let is_later = |write: EVersion| match m.is_repair {
+                false => write > version,
                 // An operator may have chosen a copy that is older than ours.
-                true if last_write > 0 => last_write,
-                true => u64::MAX,
+                true => last_write > 0 && write.version > last_write,
             };
-            if pg.has_later_write(env, &soid, since) {
+            if pg.has_later_write(env, &soid, is_later) {
                 // It was delayed, and the object was pushed again and written meanwhile.
                 replies.push(PushReplyOp { soid });
                 continue;

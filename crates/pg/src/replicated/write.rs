@@ -353,6 +353,7 @@ impl Replica {
             }
             pg.append_entry(entry);
         }
+        pg.show_missing();
         pg.info.stats = m.pg_stats;
         pg.last_update_ondisk = pg.last_update_ondisk.max(m.min_last_complete_ondisk);
         pg.log.trim(m.pg_trim_to.min(pg.info.last_update), env.cfg.pg_log_dups_tracked);

@@ -116,6 +116,10 @@ impl PgCopy {
             let text = format!("copies of a clone of {head} differ: run `ceph pg repair {}` first", self.id.pgid);
             return Err((EBUSY, text));
         }
+        if results.is_some_and(Results::omits_objects) {
+            let text = format!("the copies of too many objects differ: run `ceph pg repair {}` first", self.id.pgid);
+            return Err((EBUSY, text));
+        }
         let unreadable = |e: ReadError| (EIO, format!("cannot read {head}: {e}"));
         let info = |soid: &HObject| read_object_info(env.store, self.coll(), &soid.clone().into());
         let Some(mut oi) = info(head).map_err(unreadable)? else {

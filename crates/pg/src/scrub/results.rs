@@ -23,12 +23,30 @@ type Key = (String, Vec<u8>);
 
 #[derive(Debug, Default)]
 pub struct Results {
-    objects: SortedMap<Key, Bytes>,
-    snapsets: SortedMap<Key, Bytes>,
+    objects: List,
+    snapsets: List,
+}
+
+/// Encoded findings of one kind.
+#[derive(Debug, Default)]
+struct List {
+    findings: SortedMap<Key, Bytes>,
     /// The size of all that were added.
     bytes: usize,
     /// Some findings are not listed.
     is_truncated: bool,
+}
+
+impl List {
+    fn add(&mut self, id: &ScrubObjectId, found: &impl Encode) {
+        if self.findings.len() < FINDINGS_MAX && self.bytes < BYTES_MAX {
+            let raw = to_bytes(found, types::features::ALL);
+            self.bytes += raw.len();
+            self.findings.insert(key(id), raw);
+        } else {
+            self.is_truncated = true;
+        }
+    }
 }
 
 fn key(id: &ScrubObjectId) -> Key {
@@ -43,47 +61,37 @@ fn key(id: &ScrubObjectId) -> Key {
 
 impl Results {
     pub fn add_object(&mut self, found: &InconsistentObject) {
-        if let Some(raw) = self.admit(self.objects.len(), found) {
-            self.objects.insert(key(&found.object), raw);
-        }
+        self.objects.add(&found.object, found);
     }
 
     pub fn add_snapset(&mut self, found: &InconsistentSnapset) {
-        if let Some(raw) = self.admit(self.snapsets.len(), found) {
-            self.snapsets.insert(key(&found.object), raw);
-        }
+        self.snapsets.add(&found.object, found);
     }
 
-    /// Encodes a finding, if there is room for it beside `count` others of its kind.
-    fn admit(&mut self, count: usize, found: &impl Encode) -> Option<Bytes> {
-        if count >= FINDINGS_MAX || self.bytes >= BYTES_MAX {
-            self.is_truncated = true;
-            return None;
-        }
-        let raw = to_bytes(found, types::features::ALL);
-        self.bytes += raw.len();
-        Some(raw)
+    /// Whether the copies of objects differ that are not listed.
+    pub fn omits_objects(&self) -> bool {
+        self.objects.is_truncated
     }
 
     /// Whether nothing is wrong with an object, or no longer.
     pub fn clears(&self, soid: &HObject) -> bool {
         let key = key(&soid.into());
-        !self.is_truncated && [&self.objects, &self.snapsets].iter().all(|found| !found.contains_key(&key))
+        [&self.objects, &self.snapsets].iter().all(|list| !list.is_truncated && !list.findings.contains_key(&key))
     }
 
     /// The object has been repaired.
     pub fn remove(&mut self, soid: &HObject) {
         let key = key(&soid.into());
-        self.objects.remove(&key);
-        self.snapsets.remove(&key);
+        self.objects.findings.remove(&key);
+        self.snapsets.findings.remove(&key);
     }
 
     pub fn objects(&self) -> impl Iterator<Item = InconsistentObject> {
-        self.objects.values().filter_map(|raw| denc::from_bytes(raw.clone()).ok())
+        self.objects.findings.values().filter_map(|raw| denc::from_bytes(raw.clone()).ok())
     }
 
     pub fn snapsets(&self) -> impl Iterator<Item = InconsistentSnapset> {
-        self.snapsets.values().filter_map(|raw| denc::from_bytes(raw.clone()).ok())
+        self.snapsets.findings.values().filter_map(|raw| denc::from_bytes(raw.clone()).ok())
     }
 }
 
@@ -100,7 +108,7 @@ pub fn list(results: Option<&Results>, interval: Epoch, indata: Bytes) -> (i32, 
                 true => Bound::Unbounded,
                 false => Bound::Excluded(key(&arg.start_after)),
             };
-            let after = all.range((start, Bound::Unbounded));
+            let after = all.findings.range((start, Bound::Unbounded));
             let max = usize::try_from(arg.max).unwrap_or(usize::MAX);
             answer.vals = after.take(max).map(|(_, v)| v.clone()).collect();
             0
@@ -122,6 +130,6 @@ mod tests {
             let (object, snapset) = ((&object(n)).into(), vec![0; 1 << 20].into());
             results.add_snapset(&InconsistentSnapset { object, snapset, ..InconsistentSnapset::default() });
         }
-        assert_eq!(results.snapsets.len(), 16);
+        assert_eq!(results.snapsets.findings.len(), 16);
     }
 }

@@ -9,6 +9,7 @@ mod compare;
 mod memory;
 mod pg_num;
 mod query;
+mod quiet_sweep;
 mod reply_order;
 mod show;
 mod sweep;
@@ -619,7 +620,7 @@ fn play(text: &str) -> String {
 }
 
 fn check(name: &str) {
-    let path = format!("{}/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("testdata/{name}.txt");
     let text = std::fs::read_to_string(&path).expect("the case can be read");
     let played = play(&text);
     if std::env::var_os("PG_REWRITE").is_some() {

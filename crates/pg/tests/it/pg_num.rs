@@ -90,6 +90,26 @@ fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
 }
 
 #[test]
+fn a_deletion_makes_no_more_pauses_when_the_pg_returns() {
+    let mut c = Cluster::new(2, 1, 1);
+    c.settle();
+    let from = c.primary();
+    for n in 0..6 {
+        c.send_op(from, &format!("o{n}"), put("x"));
+        c.settle();
+    }
+    (c.cfg.delete_sleep, c.cfg.target_transaction_size) = (Duration::from_secs(60), 1);
+    for to in [1 - from, from] {
+        c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, vec![to])));
+        c.settle();
+    }
+    assert!(c.pg(from).is_some_and(Pg::is_deleting));
+    c.tick(Duration::from_secs(60));
+    c.settle();
+    assert_eq!(c.state(), format!("active+clean up [{from}]"));
+}
+
+#[test]
 fn a_crash_leaves_the_parent_as_it_was_or_both_as_they_are() {
     let mut c = cluster();
     c.hosts.get_mut(&0).expect("the host").slow_disk = true;

@@ -248,7 +248,8 @@ pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, os
             let data = s.read(coll, &oid, 0, u64::MAX)?.expect("listed");
             let extents = s.extents(coll, &oid, 0, u64::MAX)?;
             let (attrs, header) = (s.attrs(coll, &oid)?, s.omap_header(coll, &oid)?);
-            let omap = s.whole_omap(coll, &oid)?;
+            // As in the listings that were recorded with older stores.
+            let omap = (s.whole_omap(coll, &oid)?, false);
             let mut sum = DefaultHasher::new();
             sum.write(&data);
             out.push(format!(
