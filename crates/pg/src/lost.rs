@@ -56,6 +56,12 @@ impl Primary {
             let why = "unfound objects but we haven't probed all sources, not marking lost";
             return Err((EINVAL, format!("pg has {count} {why}")));
         }
+        if self.locate_in_known_copies(pg) {
+            self.resume(pg, env);
+            pg.stat_changed(env);
+            let why = "an OSD outside the acting set may have unfound objects, try again when recovery has asked it";
+            return Err((EAGAIN, why.into()));
+        }
         for soid in unfound {
             if how == Lost::Delete || !self.keep_readable_copy(pg, env, &soid) {
                 self.give_up_object(pg, env, soid, how);
@@ -165,6 +171,13 @@ impl Primary {
         found
     }
 
+    /// A write is on disk on all members. If it is a revert, recovery [has waited](PgCopy::is_uncommitted_revert) for that.
+    pub(crate) fn revert_committed(&mut self, pg: &mut PgCopy, env: &mut Env, version: EVersion) {
+        if pg.version_to_fetch(version) != version {
+            self.resume(pg, env);
+        }
+    }
+
     /// Completes a revert here if we hold the right version already: only the version in its info changes.
     pub(crate) fn revert_here(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, need: EVersion) -> bool {
         let back_to = pg.version_to_fetch(need);
@@ -173,7 +186,10 @@ impl Primary {
         }
         let coll = pg.coll();
         let raw = env.store.attr(coll, &soid.clone().into(), OI_ATTR.as_bytes());
-        let Some(attr) = raw.ok().flatten().and_then(|raw| at_version(raw, need)) else { return false };
+        let Some(attr) = raw.ok().flatten().and_then(|raw| at_version(raw, need)) else {
+            pg.missing.revise_have(soid, EVersion::ZERO);
+            return false;
+        };
         let attrs = SortedMap::from([(OI_ATTR.into(), attr)]);
         pg.txn.push(TxOp::SetAttrs { coll, oid: soid.clone().into(), attrs });
         self.found_here(pg, soid, need);
@@ -186,6 +202,12 @@ impl PgCopy {
     /// that it was reverted to.
     pub(crate) fn version_to_fetch(&self, need: EVersion) -> EVersion {
         self.log.find(need).filter(|e| e.is_lost_revert()).map_or(need, |e| e.rare().reverting_to)
+    }
+
+    /// Whether this write is a revert that may still turn out to be divergent. A copy that has carried it out is then removed,
+    /// and it may be the only one.
+    pub(crate) fn is_uncommitted_revert(&self, version: EVersion) -> bool {
+        version > self.last_update_ondisk && self.version_to_fetch(version) != version
     }
 
     /// A replica lacks an object that was given up as well.

@@ -80,6 +80,7 @@ impl Pg {
             Role::Primary(p) => {
                 p.release_reservations(&self.pg, env);
                 p.stop_trimming(&mut self.pg, env);
+                p.abandon_choices(&mut self.pg);
                 self.pg.scrub_request = self.pg.scrub_request.or(p.scrub.interrupted());
             }
             Role::Replica(r) => r.release_slot(env),

@@ -95,6 +95,11 @@ impl Missing {
         self.set.add(soid, need, have, is_delete);
     }
 
+    /// Does not store that an object has just been added.
+    pub fn keep_in_memory(&mut self, soid: &HObject) {
+        self.changed.remove(soid);
+    }
+
     /// Changes the version that is needed; what is held stays.
     pub fn revise_need(&mut self, soid: &HObject, need: EVersion, is_delete: bool) {
         self.note_change(soid);

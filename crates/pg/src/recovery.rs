@@ -306,7 +306,7 @@ impl Primary {
             self.recovery.kept_slots = slots;
             return slots;
         }
-        let mut started = 0;
+        let (mut started, unfound) = (0, self.missing_loc.num_unfound());
         for soid in next {
             // It may have been started together with another.
             let begun = self.recovery.is_recovering(&soid) || self.recovery.is_family_busy(&soid);
@@ -331,8 +331,10 @@ impl Primary {
             self.recovery.kept_slots = slots - started;
             return slots;
         }
-        if started == 0 {
-            self.recovery_idle(pg, env);
+        match started {
+            0 if self.missing_loc.num_unfound() > unfound => self.queue_recovery(pg, env),
+            0 => self.recovery_idle(pg, env),
+            _ => (),
         }
         started
     }
@@ -422,11 +424,17 @@ impl Primary {
         let (need, is_delete) = (item.need, item.is_delete);
         if is_delete {
             self.recover_deletes(pg, env, soid, need)
+        } else if pg.is_uncommitted_revert(need) {
+            false
         } else if pg.missing.contains(soid) {
             // If we have that version, our copy is bad.
             let is_old = pg.stored_version(env.store, soid).is_ok_and(|stored| stored != Some(need));
             let reuse = if is_old { Reuse::Anything } else { Reuse::Repaired };
-            self.revert_here(pg, env, soid, need) || self.start_pull(pg, env, soid, need, reuse)
+            self.revert_here(pg, env, soid, need) || {
+                // Our old copy may have counted for a revert that we cannot carry out, or that has left the log.
+                self.missing_loc.remove_location(soid, pg.whoami);
+                self.start_pull(pg, env, soid, need, reuse)
+            }
         } else {
             if self.start_pushes(pg, env, soid) == Pushes::Unreadable {
                 self.source_failed(pg, env, soid);

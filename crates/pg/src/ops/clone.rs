@@ -124,6 +124,15 @@ impl Exec<'_, '_> {
         existed && self.snapc.snaps.first().is_some_and(|s| *s > self.snapset.seq)
     }
 
+    /// Waits if recovery has yet to delete an earlier clone of the same name, which an operator has given up.
+    pub fn check_clone_name(&self) -> Step {
+        let clone = self.needs_clone().then(|| self.soid().with_snap(self.snapc.seq));
+        match clone.filter(|clone| self.env.availability.is_degraded(clone)) {
+            Some(clone) => Err(Stop::Blocked(Blocked::Missing(clone))),
+            None => Ok(()),
+        }
+    }
+
     /// Updates the dirty flag, which every write sets, and the statistics that depend on flags.
     fn account_flags(&mut self) {
         let was_dirty = self.before.oi.test_flag(object_flag::DIRTY);

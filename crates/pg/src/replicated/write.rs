@@ -314,6 +314,8 @@ impl Primary {
             if let Some(reply) = repop.reply {
                 pg.reply(env, *op, *reply);
             }
+        } else {
+            self.revert_committed(pg, env, repop.version);
         }
         self.trim_committed(pg, env, repop.tid);
         self.scrub.write_committed(env.now, repop.tid);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{EVersion, HObject, LogEntry};
+use types::{EVersion, HObject, LogEntry, LogOp};
 
 use super::verdict::Logged;
 use crate::log::PgLog;
@@ -12,6 +12,8 @@ use crate::log::PgLog;
 pub(crate) struct LaterWrites {
     /// For each object, the PG's version when it was scrubbed, and its last write since then.
     objects: BTreeMap<HObject, (EVersion, Logged)>,
+    /// The clones that these writes have made, by their heads.
+    clones: BTreeMap<HObject, Vec<(HObject, EVersion)>>,
 }
 
 impl LaterWrites {
@@ -24,8 +26,17 @@ impl LaterWrites {
         self.objects.remove(soid);
     }
 
+    /// The clones that have been made of a head since the scrub, with their versions.
+    pub fn take_clones(&mut self, head: &HObject) -> Vec<(HObject, EVersion)> {
+        self.clones.remove(head).unwrap_or_default()
+    }
+
     /// Notes a new entry of the log.
     pub fn note(&mut self, entry: &LogEntry) {
+        if entry.op == LogOp::Clone && self.objects.contains_key(&entry.soid.head()) {
+            self.clones.entry(entry.soid.head()).or_default().push((entry.soid.clone(), entry.version));
+            self.follow(&entry.soid, entry.version);
+        }
         if let Some((_, last)) = self.objects.get_mut(&entry.soid).filter(|_| !entry.is_error()) {
             *last = Logged::of(entry);
         }

@@ -105,15 +105,25 @@ impl Primary {
         self.scrub.later_writes.forget(&repair.copies.soid);
         match check {
             Check::Start => {
-                let copies = repair.copies.clone();
+                let (copies, is_chosen) = (repair.copies.clone(), repair.chosen.is_some());
+                self.scrub.repairs.add_clones(&repair, self.scrub.later_writes.take_clones(&copies.soid));
                 self.scrub.repairs.started(repair);
                 if !self.replace_copies(pg, env, &copies) {
                     self.cancel_repair(pg, env, &copies.soid, "the good copy could not be read");
+                } else if is_chosen {
+                    // See `abandon_choices`.
+                    pg.missing.keep_in_memory(&copies.soid);
                 }
             }
             Check::Deleted => self.repaired(pg, env, &repair, false),
             Check::Outdated => self.repair_failed(pg, env, &repair.copies.soid, "written since the scrub: scrub again"),
         }
+    }
+
+    /// The interval has ended, and with it the knowledge of which copies were chosen. Ours that were to be replaced count as
+    /// present again. Otherwise recovery would fetch any other, and the two would outvote the chosen one.
+    pub(crate) fn abandon_choices(&self, pg: &mut PgCopy) {
+        self.scrub.repairs.choices_in_progress().for_each(|soid| pg.missing.remove(soid));
     }
 
     // --- called by recovery

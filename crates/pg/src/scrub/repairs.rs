@@ -86,7 +86,7 @@ impl Repair {
         })
     }
 
-    /// The repair of a copy that could not be read for a client or for recovery.
+    /// The repair of copies that no scrub has counted, such as one that could not be read for a client or for recovery.
     pub fn of_unreadable(copies: BadCopies, last_update: EVersion) -> Self {
         Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen: None, chosen_snapset: None }
     }
@@ -207,6 +207,19 @@ impl Repairs {
         // A head must be repaired before its clones, because it knows what they share.
         let order = |r: &Repair| (r.copies.soid.head(), r.copies.soid.is_snap(), r.copies.soid.clone());
         self.queue.make_contiguous().sort_by_cached_key(order);
+    }
+
+    /// Adds the clones that were made of a head since the scrub, with their versions: they have its bad copies too.
+    pub fn add_clones(&mut self, head: &Repair, clones: Vec<(HObject, EVersion)>) {
+        for (soid, version) in clones {
+            self.begin(false, 1, 0);
+            self.queue.push_back(Repair::of_unreadable(BadCopies { soid, version, ..head.copies.clone() }, version));
+        }
+    }
+
+    /// The objects whose copies are being replaced with one that an operator chose.
+    pub fn choices_in_progress(&self) -> impl Iterator<Item = &HObject> {
+        self.in_progress.iter().filter(|(_, repair)| repair.chosen.is_some()).map(|(soid, _)| soid)
     }
 
     /// The next object to be repaired, unless enough repairs are in progress.
