@@ -270,9 +270,12 @@ impl Primary {
         if pg.pool.has_flag(flag::CREATING) {
             env.out.push(PgOutput::Created);
         }
-        // Only now is it true for all members: a later peering must know of this interval.
-        pg.info.history.last_epoch_started = pg.info.last_epoch_started;
-        pg.info.history.last_interval_started = pg.info.last_interval_started;
+        // Only now is it true for all members: a later peering must know of this interval. With too few members, our info names
+        // an earlier activation, which may not have reached the others.
+        if pg.enough_members() {
+            pg.info.history.last_epoch_started = pg.info.last_epoch_started;
+            pg.info.history.last_interval_started = pg.info.last_interval_started;
+        }
         pg.dirty.info = true;
         self.share_info(pg, env);
         self.begin_recovery(pg, env);

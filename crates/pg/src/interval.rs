@@ -82,6 +82,8 @@ pub struct PriorSet {
     pub probe: SortedSet<OsdId>,
     /// Former members that are not up.
     pub down: SortedSet<OsdId>,
+    /// Those of them that have been removed from the cluster.
+    removed: SortedSet<OsdId>,
     /// OSDs without which we may miss a write, and their `lost_at` when we looked.
     pub blocked_by: SortedMap<OsdId, Epoch>,
     /// No survivor of some interval that may have taken writes is up.
@@ -97,6 +99,7 @@ impl PriorSet {
                 prior.probe.insert(shard.osd);
             } else {
                 prior.down.insert(shard.osd);
+                prior.removed.extend((!map.exists(shard.osd)).then_some(shard.osd));
             }
         }
         for interval in past.mayberw_back_to(last_epoch_started) {
@@ -110,11 +113,12 @@ impl PriorSet {
         let mut waiting_for = SortedMap::new();
         for shard in &interval.acting {
             match lost_at(map, shard.osd) {
+                // It has started with an empty store since, or an operator has given it up. Unlike in Ceph, that says nothing
+                // about the other members: they may still have the interval's writes.
+                Some(lost_at) if lost_at > interval.first => (),
                 _ if map.is_up(shard.osd) => survivors = true,
                 // It was removed from the cluster, so waiting for it would never end.
                 None => (),
-                // An operator declared that what it had since then is lost.
-                Some(lost_at) if lost_at > interval.first => survivors = true,
                 Some(lost_at) => {
                     waiting_for.insert(shard.osd, lost_at);
                 }
@@ -130,6 +134,6 @@ impl PriorSet {
     pub fn affected_by(&self, map: &OsdMap) -> bool {
         let relost = |osd: &OsdId| self.blocked_by.get(osd).is_some_and(|at| lost_at(map, *osd) != Some(*at));
         self.probe.iter().any(|o| map.is_down(*o) && !self.down.contains(o) || relost(o))
-            || self.down.iter().any(|o| map.is_up(*o) || !map.exists(*o) || relost(o))
+            || self.down.iter().any(|o| map.is_up(*o) || !map.exists(*o) && !self.removed.contains(o) || relost(o))
     }
 }

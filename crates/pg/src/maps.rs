@@ -35,6 +35,8 @@ impl Pg {
             p.advance_map(&mut self.pg, env, &pool_before);
             p.refresh_space_reports(&mut self.pg, env, &last);
         }
+        // A new OSD that gets the number of a removed one must not pass for a survivor of its intervals.
+        self.pg.dirty.big |= self.pg.past.remove_members(|osd| !env.map.exists(osd));
         let mut children = self.split_off(env, &last);
         self.finish(env);
         self.wait_for_split(&mut children);
@@ -44,7 +46,7 @@ impl Pg {
     /// The PG has advanced to the newest map at hand: acts on it.
     pub fn activate_map(&mut self, env: &mut Env) {
         if !self.has_part() {
-            return;
+            return self.answer_while_deleting(env);
         }
         if self.state_name() == "Reset" {
             self.start(env);
@@ -126,6 +128,7 @@ impl Primary {
         if self.peering_is_void(&pg.map) {
             pg.last_peering_reset = pg.map.epoch;
             self.want_acting.clear();
+            env.out.push(PgOutput::PgTempDone);
             self.blocked_by.clear();
             // Their infos say what they would have after following a log that may no longer be the authoritative one.
             self.peers.missing.keys().copied().collect::<Vec<_>>().into_iter().for_each(|osd| self.forget_peer(osd));

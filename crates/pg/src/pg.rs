@@ -131,11 +131,30 @@ impl Pg {
         let is_behind = epoch > pg.map.epoch || !pg.waiting_for_map.is_empty() && pg.map.epoch != env.map.epoch;
         if is_behind || self.is_deleting() {
             self.pg.waiting_for_map.push_back((from, msg));
-            return;
+            return self.answer_while_deleting(env);
         }
         self.dispatch(env, from, msg);
         self.run_ready(env);
         self.finish(env);
+    }
+
+    /// A stray that is being deleted tells those who ask that it has nothing. Their peering would otherwise wait for its end.
+    pub(crate) fn answer_while_deleting(&mut self, env: &mut Env) {
+        if !self.is_deleting() || self.pg.waiting_for_map.is_empty() {
+            return;
+        }
+        let pg = &mut self.pg;
+        let members = pg.map.pg_to_up_acting(pg.id.pgid);
+        if members.up.contains(&pg.whoami) || members.acting.contains(&pg.whoami) {
+            return;
+        }
+        pg.waiting_for_map.retain(|(from, msg)| match &msg.body {
+            Body::MOSDPGQuery2(m) if m.query.epoch_sent <= env.map.epoch => {
+                env.send_osd(*from, crate::route::nothing_here(env, m.spgid, &m.query));
+                false
+            }
+            _ => true,
+        });
     }
 
     /// Messages that arrived while the PG was being deleted, for a PG that is created afterwards.

@@ -68,7 +68,7 @@ pub fn stray_message(env: &mut Env, _from: OsdId, msg: &Message) -> Stray {
     }
 }
 
-fn nothing_here(env: &Env, pgid: SpgId, query: &PgQuery) -> Message {
+pub(crate) fn nothing_here(env: &Env, pgid: SpgId, query: &PgQuery) -> Message {
     let info = PgInfo::new(pgid);
     let epoch = env.map.epoch;
     match query.kind {

@@ -114,6 +114,18 @@ impl PastIntervals {
         rep.intervals.push(CompactInterval { first: interval.first, last: interval.last, acting });
     }
 
+    /// Removes OSDs from the intervals, and the intervals that have no others. Returns whether there were any.
+    pub fn remove_members(&mut self, is_gone: impl Fn(OsdId) -> bool) -> bool {
+        let mut changed = false;
+        self.rep.intervals.retain_mut(|interval| {
+            let before = interval.acting.len();
+            interval.acting.retain(|shard| !is_gone(shard.osd));
+            changed |= interval.acting.len() < before;
+            before == 0 || !interval.acting.is_empty()
+        });
+        changed
+    }
+
     /// Extends the history back to when the PG was last clean (Ceph: `adjust_start_backwards`).
     pub fn adjust_start_backwards(&mut self, last_epoch_clean: Epoch) {
         self.rep.first = last_epoch_clean;
