@@ -228,8 +228,11 @@ impl Backfill {
         if earliest < self.ours.begin {
             let holders = self.theirs.iter_mut().filter(|(_, l)| l.begin == earliest);
             let holders = holders.filter_map(|(osd, l)| Some((*osd, l.pop_front()?.1))).collect();
-            self.passed.entry(earliest.clone()).or_default();
-            self.last_started = earliest.clone();
+            // The next write to its head, which is still ahead, may make such a clone. The targets would only log that.
+            if !earliest.is_snap() {
+                self.passed.entry(earliest.clone()).or_default();
+                self.last_started = earliest.clone();
+            }
             return Next::Remove(earliest, holders);
         }
         let Some((soid, version)) = self.ours.objects.first_key_value() else { return Next::End };
