@@ -310,7 +310,7 @@ fn wait_for_network(dir: &ClusterDir, why: &anyhow::Error) -> bool {
 fn mon_endpoints(dir: &ClusterDir, common: &Common, daemon: &Daemon) -> Result<Endpoints> {
     let own = mon_addr(dir, common, daemon)?;
     let sock = own.sock.with_context(|| format!("invalid address for {daemon}: {own}"))?;
-    let nonce = std::process::id();
+    let nonce = new_nonce()?;
     let public = Listen { endpoint: Endpoint::Public, addr: sock, nonce: 0 };
     if dir.is_host() {
         let mgr = Endpoints::bind_within(&[(Endpoint::Mgr, sock.ip())], port_range(common)?, nonce)?;
@@ -320,9 +320,15 @@ fn mon_endpoints(dir: &ClusterDir, common: &Common, daemon: &Daemon) -> Result<E
     bind(&[public, Listen { endpoint: Endpoint::Mgr, addr: mgr, nonce }])
 }
 
+/// What tells this process from earlier ones at the same ports. Their PIDs may be the same: in a container, or after a reboot.
+fn new_nonce() -> Result<u32> {
+    let [a, b, c, d, ..] = runtime::entropy()?;
+    Ok(u32::from_le_bytes([a, b, c, d]).max(1))
+}
+
 /// Binds an OSD's ports: those that `up` reserved for it, or free ones in the range for daemons.
 fn osd_endpoints(dir: &ClusterDir, common: &Common, id: i32) -> Result<Endpoints> {
-    let nonce = std::process::id();
+    let nonce = new_nonce()?;
     let choose = if dir.is_host() { addresses::choose } else { addresses::choose_in_folder };
     let Addresses { public, cluster } = choose(&common.conf, &format!("osd.{id}"), &common.mons)?;
     let wanted = [

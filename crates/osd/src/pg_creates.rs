@@ -10,11 +10,18 @@ use types::{Epoch, SpgId, UTime};
 use crate::context::Cx;
 use crate::{Osd, State};
 
+#[derive(Debug, Clone, Copy)]
+struct Request {
+    /// The first map in which this OSD is sure to lead the PG.
+    due: Epoch,
+    /// When the PG was created in the map.
+    created: (Epoch, UTime),
+}
+
 /// PGs that the monitors want created and that are not here yet.
 #[derive(Debug, Default)]
 pub(crate) struct PgCreates {
-    /// With the epoch and the time at which each was created in the map.
-    requested: BTreeMap<SpgId, (Epoch, UTime)>,
+    requested: BTreeMap<SpgId, Request>,
     /// How many of them exceed the number of PGs that this OSD may hold.
     over_limit: usize,
 }
@@ -23,7 +30,8 @@ impl Osd {
     pub(crate) fn pg_creates_requested(&mut self, cx: &mut Cx, m: &MOSDPGCreate2) {
         self.mon.sub_got("osd_pg_creates", m.epoch.into());
         self.request_epoch(cx, m.epoch);
-        self.pg_creates.requested.extend(m.pgs.iter().map(|(id, created)| (*id, *created)));
+        let request = |created: (Epoch, UTime)| Request { due: m.epoch.max(created.0), created };
+        self.pg_creates.requested.extend(m.pgs.iter().map(|(id, created)| (*id, request(*created))));
         if m.epoch <= self.epoch() {
             self.retry_deferred(cx);
         }
@@ -38,8 +46,12 @@ impl Osd {
         let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
         self.report_existing(cx, map.epoch);
         let requested = &mut self.pg_creates.requested;
-        requested.retain(|id, (e, _)| *e > map.epoch || map.pg_exists(id.pgid) && !self.pgs.contains_key(id));
-        let due: Vec<_> = requested.iter().filter(|(_, (e, _))| *e <= map.epoch).map(|(id, c)| (*id, *c)).collect();
+        // A copy that is being deleted has to be gone first.
+        requested.retain(|id, r| {
+            r.due > map.epoch || map.pg_exists(id.pgid) && self.pgs.get(id).is_none_or(Pg::is_deleting)
+        });
+        let due = requested.iter().filter(|(id, r)| r.due <= map.epoch && !self.pgs.contains_key(id));
+        let due: Vec<_> = due.map(|(id, r)| (*id, r.created)).collect();
         let max = self.cfg.u64("mon_max_pg_per_osd") as f64 * self.cfg.f64("osd_max_pg_per_osd_hard_ratio");
         let free = (max as usize).saturating_sub(self.pgs.len());
         for (id, (created, stamp)) in due.iter().take(free) {
@@ -61,7 +73,7 @@ impl Osd {
     /// Unlike in Ceph, where the pool stays incomplete, and keeps its `pg_num`, until that PG peers again.
     fn report_existing(&mut self, cx: &mut Cx, epoch: Epoch) {
         let is_active = |id: &SpgId| self.pgs.get(id).is_some_and(Pg::is_active_everywhere);
-        let requested = self.pg_creates.requested.iter().filter(|(_, (e, _))| *e <= epoch);
+        let requested = self.pg_creates.requested.iter().filter(|(_, r)| r.due <= epoch);
         let active: Vec<SpgId> = requested.map(|(id, _)| *id).filter(is_active).collect();
         active.into_iter().for_each(|id| self.pg_created(cx, id.pgid));
     }
@@ -77,5 +89,35 @@ impl Osd {
             let pg = Pg::create(id, &mut self.env(cx, &map), created, stamp, &lookup);
             self.add_pg(cx, id, pg);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use osdmap::Incremental;
+    use types::{PgId, PgPool, Uuid};
+
+    use super::*;
+    use crate::testing::{at, learn, osd};
+
+    #[test]
+    fn a_request_waits_for_the_map_in_which_this_osd_leads_the_pg() {
+        let ((osd, store), id) = (osd(), SpgId::from(PgId::new(1, 0)));
+        let led_by = |epoch, primary| {
+            let mut inc = Incremental::new(Uuid::default(), epoch);
+            inc.new_pg_temp.insert(id.pgid, vec![primary]);
+            inc
+        };
+        let mut first = led_by(2, 1);
+        first.new_up_client.insert(0, node::Listening::default().public.into());
+        first.new_pools.insert(1, PgPool { kind: 1, size: 1, pg_num: 1, pgp_num: 1, ..PgPool::default() });
+        let (mut osd, _) = learn(osd, &store, first, 1);
+        let cx = &mut Cx { now: at(2), store: &store, out: &mut Vec::new() };
+        let pgs = [(id, (2, UTime::default()))].into();
+        osd.pg_creates_requested(cx, &MOSDPGCreate2 { epoch: 3, pgs });
+        osd.create_requested_pgs(cx);
+        let (mut osd, _) = learn(osd, &store, led_by(3, 0), 3);
+        osd.create_requested_pgs(cx);
+        assert!(osd.pgs.contains_key(&id));
     }
 }

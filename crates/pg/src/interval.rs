@@ -6,7 +6,7 @@
 
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
-use types::past_intervals::{self, CompactInterval, EndedInterval, IntervalView, close_interval};
+use types::past_intervals::{self, CompactInterval, EndedInterval, IntervalView, PgInterval, close_interval};
 use types::{CRUSH_ITEM_NONE, Epoch, OsdId, PastIntervals, PgHistory, PgId};
 
 /// Who serves a PG, according to one map.
@@ -67,7 +67,16 @@ pub fn note_past_interval(
         primary_up_from: info.up_from,
         could_have_gone_active: members(&old.acting).next().is_some(),
     };
-    past.add_interval(false, &close_interval(&ended, map_epoch));
+    past.add_interval(false, &close_interval(&ended, map_epoch), |osd| last.info(osd).lost_at);
+}
+
+/// Remembers that the members in `map` may have taken writes in the epochs before it, whose maps were skipped. The interval
+/// that continues would not show that: their `up_thru` can be older than `map`.
+pub fn note_skipped_maps(past: &mut PastIntervals, now: &UpActing, map: &OsdMap) {
+    let (epoch, acting) = (map.epoch - 1, now.acting.clone());
+    let maybe_went_rw = members(&acting).next().is_some();
+    let skipped = PgInterval { first: epoch, last: epoch, acting, maybe_went_rw, ..PgInterval::default() };
+    past.add_interval(false, &skipped, |osd| map.info(osd).lost_at);
 }
 
 /// `None` if the OSD does not exist any more.

@@ -6,12 +6,12 @@ use types::{EVersion, Epoch, PgPool, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
-use crate::interval::{UpActing, is_new_interval, note_past_interval};
+use crate::interval::{UpActing, is_new_interval, note_past_interval, note_skipped_maps};
 use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};
 
 impl Pg {
-    /// Advances to the next map (`env.map`, one epoch later). A new interval resets peering. Gives the PGs that split
+    /// Advances to the next map (`env.map`, one epoch later unless the monitors no longer have that). A new interval resets peering. Gives the PGs that split
     /// off, which are at this map, too.
     pub fn advance_map(&mut self, env: &mut Env) -> Vec<Self> {
         let pg = &mut self.pg;
@@ -169,6 +169,9 @@ impl PgCopy {
         let (epoch, pgid) = (self.map.epoch, self.id.pgid);
         let was = std::mem::replace(&mut self.ua, next);
         note_past_interval(&mut self.past, &was, &self.info.history, last, epoch, pgid);
+        if last.epoch + 1 < epoch {
+            note_skipped_maps(&mut self.past, &self.ua, &self.map);
+        }
         let h = &mut self.info.history;
         let ended = std::mem::replace(&mut h.same_interval_since, epoch);
         let pg_num = |map: &OsdMap| map.pool(pgid.pool).map_or(0, |p| p.pg_num);

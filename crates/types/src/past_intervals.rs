@@ -97,7 +97,7 @@ impl PastIntervals {
     }
 
     /// Adds the interval that just ended. With `erasure`, the position in the acting set is the shard.
-    pub fn add_interval(&mut self, erasure: bool, interval: &PgInterval) {
+    pub fn add_interval(&mut self, erasure: bool, interval: &PgInterval, lost_at: impl Fn(OsdId) -> Epoch) {
         let rep = &mut self.rep;
         if rep.first == 0 {
             rep.first = interval.first;
@@ -110,7 +110,9 @@ impl PastIntervals {
         if !interval.maybe_went_rw {
             return;
         }
-        rep.intervals.retain(|older| !acting.is_subset(&older.acting));
+        // A member whose data was lost in between cannot speak for the older one.
+        let last_loss = acting.iter().map(|shard| lost_at(shard.osd)).max().unwrap_or(0);
+        rep.intervals.retain(|older| !acting.is_subset(&older.acting) || last_loss > older.first);
         rep.intervals.push(CompactInterval { first: interval.first, last: interval.last, acting });
     }
 
@@ -256,10 +258,10 @@ mod tests {
     #[test]
     fn a_later_subset_replaces_the_larger_set_and_read_only_intervals_leave_participants_only() {
         let mut p = PastIntervals::default();
-        p.add_interval(false, &interval(10, 20, &[0, 1, 2], true));
-        p.add_interval(false, &interval(21, 30, &[1, 2], true));
-        p.add_interval(false, &interval(31, 35, &[5], false));
-        p.add_interval(false, &interval(36, 50, &[0, 2, CRUSH_ITEM_NONE], true));
+        p.add_interval(false, &interval(10, 20, &[0, 1, 2], true), |_| 0);
+        p.add_interval(false, &interval(21, 30, &[1, 2], true), |_| 0);
+        p.add_interval(false, &interval(31, 35, &[5], false), |_| 0);
+        p.add_interval(false, &interval(36, 50, &[0, 2, CRUSH_ITEM_NONE], true), |_| 0);
         let firsts: Vec<_> = p.intervals().iter().map(|i| i.first).collect();
         assert_eq!(firsts, [21, 36]);
         assert_eq!(p.all_participants().len(), 4);

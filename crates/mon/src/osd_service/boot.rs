@@ -148,8 +148,8 @@ impl Mon {
             map.inc.new_uuid.insert(osd, m.sb.osd_fsid);
         }
         let info = base.info(osd);
-        // It has no map, so it has lost its data.
-        if m.sb.newest_map == 0 && base.exists(osd) && info.up_from > info.lost_at {
+        // It has been up before, but its store has not: it has lost its data, and PGs must not rely on it.
+        if m.sb.mounted == 0 && base.exists(osd) && info.up_from > info.lost_at {
             map.inc.new_lost.insert(osd, base.epoch);
         }
         if (m.sb.mounted, m.sb.clean_thru) > (info.last_clean_begin, info.last_clean_end) {

@@ -24,7 +24,8 @@ const UNUSABLE: u64 = se::MISSING
     | se::SNAPSET_CORRUPTED;
 
 impl Pg {
-    /// Replaces all other copies of the object `name` with that of an OSD.
+    /// Replaces all other copies of the object `name` and its clones with those of an OSD. A full name, as in the log, means a
+    /// single one.
     ///
     /// # Errors
     /// If the last scrub did not leave the choice to the operator, if that OSD has no usable copy, or if the head of a
@@ -38,7 +39,7 @@ impl Pg {
 impl Primary {
     fn keep_copy(&mut self, pg: &mut PgCopy, env: &mut Env, name: &str, osd: OsdId) -> Result<String, (i32, String)> {
         let pgid = pg.id.pgid;
-        let is_chosen = |f: &Finding| f.soid.oid == name;
+        let is_chosen = |f: &Finding| f.soid.oid == name || f.soid.to_string() == name;
         let repairs: Vec<Option<Repair>> =
             self.scrub.undecided.iter().filter(|f| is_chosen(f)).map(|f| chosen_repair(f, osd, pg.whoami)).collect();
         if repairs.is_empty() {
@@ -48,7 +49,12 @@ impl Primary {
         let Some(repairs) = repairs.into_iter().collect::<Option<Vec<_>>>() else {
             return Err((EINVAL, format!("osd.{osd} has no usable copy of '{name}'")));
         };
-        if self.scrub.damaged_heads.iter().any(|head| head.oid == name) {
+        let head = repairs[0].copies.soid.head();
+        if repairs.iter().any(|repair| !repair.copies.soid.is_same_family(&head)) {
+            let text = format!("several undecided objects are called '{name}': give the full name, such as '{head}'");
+            return Err((EINVAL, text));
+        }
+        if self.scrub.damaged_heads.contains(&head) {
             return Err((
                 EBUSY,
                 format!("the head of '{name}' has bad copies, too: run `ceph pg repair {pgid}` first"),
@@ -81,8 +87,10 @@ fn chosen_repair(f: &Finding, osd: OsdId, whoami: OsdId) -> Option<Repair> {
     Some(repair)
 }
 
-/// Logs each copy of an undecided object with the command that keeps it.
-pub(super) fn log_choices(pgid: PgId, env: &mut Env, f: &Finding) {
+/// Logs each copy of an undecided object with the command that keeps it, and none of the others in `all`.
+pub(super) fn log_choices(pgid: PgId, env: &mut Env, f: &Finding, all: &[Finding]) {
+    let is_ambiguous = all.iter().any(|other| other.soid.oid == f.soid.oid && other.soid != f.soid);
+    let name = if is_ambiguous { f.soid.to_string() } else { f.soid.oid.to_string() };
     for (at, shard) in &f.report.shards {
         let digest = shard.data_digest.map_or_else(|| "unknown".to_owned(), |d| format!("{d:#010x}"));
         let info = match info_in(&shard.attrs) {
@@ -90,8 +98,8 @@ pub(super) fn log_choices(pgid: PgId, env: &mut Env, f: &Finding) {
             None => "no object info".to_owned(),
         };
         let text = format!(
-            "{pgid} {}: osd.{} has {} bytes, digest {digest}, {info}; to keep this copy: ceph tell {pgid} keep_copy {} {}",
-            f.soid, at.osd, shard.size, f.soid.oid, at.osd
+            "{pgid} {}: osd.{} has {} bytes, digest {digest}, {info}; to keep this copy: ceph tell {pgid} keep_copy {name} {}",
+            f.soid, at.osd, shard.size, at.osd
         );
         env.cluster_log(Level::Error, text);
     }

@@ -43,7 +43,7 @@ impl Primary {
         found.unrepairable.iter().for_each(|(why, count)| repairs.failed(why, *count));
         // If the snapset is bad on all copies, choosing one of them does not help.
         for f in self.scrub.undecided.iter().filter(|f| !bad_snapsets.contains(&f.soid)).take(CHOICES_LOGGED_MAX) {
-            log_choices(pgid, env, f);
+            log_choices(pgid, env, f, &self.scrub.undecided);
         }
         if found.postponed > 0 {
             env.cluster_log(

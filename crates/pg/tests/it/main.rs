@@ -194,6 +194,8 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.settle();
         }
         ["mon", on] => c.mon = *on == "on",
+        // The monitors no longer have the maps between those of an OSD and the newest.
+        ["skip_maps", osd] => c.hosts.get_mut(&num(osd)).expect("an OSD").skips_to = c.map().epoch as usize,
         ["map_by_map"] => c.map_by_map = true,
         ["lost", osd] => {
             let osd = num(osd);

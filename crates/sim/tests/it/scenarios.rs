@@ -38,6 +38,24 @@ fn a_lost_osd_stops_nobody_and_catches_up_from_the_log() {
 }
 
 #[test]
+fn an_osd_with_an_empty_disk_does_not_stand_in_for_one_that_has_the_newest_writes() {
+    let mut c = cluster(2);
+    c.more_writes(50);
+    c.kill_osd(2);
+    c.more_writes(100);
+    c.load(false);
+    c.kill_osd(0);
+    c.kill_osd(1);
+    c.wipe_osd(1);
+    c.start_osd(1);
+    c.start_osd(2);
+    c.run(60);
+    c.wait_pgs(&["down"]);
+    c.start_osd(0);
+    c.settle();
+}
+
+#[test]
 fn a_power_cut_of_everything_loses_nothing_that_was_acknowledged() {
     for raw_disks in [false, true] {
         let mut c = cluster_as(3, &Plan { raw_disks, ..Plan::default() });

@@ -70,6 +70,8 @@ pub struct Host {
     pub slots: i64,
     /// The store has only what was prefetched in memory.
     pub is_cold: bool,
+    /// The oldest map that it can still get.
+    pub skips_to: usize,
     prefetched: Vec<Access>,
     /// Prefetches that have not ended. Only the cases end them.
     prefetches: VecDeque<(Token, Vec<Access>)>,
@@ -540,7 +542,7 @@ impl Cluster {
             loop {
                 let host = &self.hosts[&osd];
                 let at = host.pg.as_ref().filter(|_| host.running && !host.deaf).map(|pg| pg.map().epoch as usize);
-                let Some(next) = at.and_then(|at| self.maps.get(at + 1).cloned()) else { break };
+                let Some(next) = at.and_then(|at| self.maps.get(host.skips_to.max(at + 1)).cloned()) else { break };
                 self.with_env(osd, &next, |host, env| {
                     env.space.new_map(env.map);
                     let mut children = host.pg.as_mut().expect("there").advance_map(env);
@@ -875,6 +877,7 @@ impl Host {
             reads: VecDeque::new(),
             slots: 0,
             is_cold: false,
+            skips_to: 0,
             prefetched: Vec::new(),
             prefetches: VecDeque::new(),
             hang_at: None,
