@@ -442,11 +442,7 @@ impl Primary {
             && !injected_bugs::has(Bug::DroppedDup)
             && let Some(recorded) = pg.log.request(&op.reqid)
         {
-            // All members have it in their logs, but its data may be on a single disk.
-            return match is_degraded {
-                true => self.wait_for_object(pg, env, op, head),
-                false => pg.answer_again(env, op, recorded),
-            };
+            return self.answer_when_recovered(pg, env, op, recorded);
         }
         // What a copy will replace can still be read. Otherwise two objects that are copied from each other would wait for
         // each other for ever.
@@ -485,7 +481,7 @@ impl Primary {
     }
 
     /// The object has to be recovered first, before those that no client waits for.
-    fn wait_for_object(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: HObject) {
+    pub(crate) fn wait_for_object(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: HObject) {
         self.unlock(pg, &mut op);
         op.prefetched.clear();
         let hold_back = env.cfg.backoff_on_degraded || env.cfg.backoff_on_unfound && self.missing_loc.is_unfound(&soid);
@@ -766,7 +762,7 @@ impl PgCopy {
     }
 
     /// The op was carried out before, or is under way.
-    fn answer_again(&mut self, env: &mut Env, mut op: ClientOp, recorded: Recorded) {
+    pub(crate) fn answer_again(&mut self, env: &mut Env, mut op: ClientOp, recorded: Recorded) {
         if recorded.version > self.last_update_ondisk {
             op.delayed(env.now, "waiting for ondisk");
             return self.waiting.for_commit.entry(recorded.version).or_default().push(op);

@@ -139,10 +139,10 @@ impl Pg {
     fn begin(&mut self, env: &mut Env) {
         let pg = &mut self.pg;
         pg.set_lease_interval(env);
-        let served = pg.info.history.last_epoch_started > 0;
-        let (leads, since) = (pg.leads(), pg.info.history.same_interval_since);
-        pg.leases.started(env.now.mono, pg.info.history.prior_readable_until_ub, served, since);
-        pg.leases.new_interval(&pg.ua, leads, env.now.mono, since, &mut pg.info.history);
+        let served = pg.info.history.last_epoch_started.max(pg.info.last_epoch_started) > 0;
+        let leads = pg.leads();
+        pg.leases.started(env.now.mono, pg.info.history.prior_readable_until_ub, served);
+        pg.leases.new_interval(&pg.ua, leads, env.now.mono, &mut pg.info.history);
         self.finish(env);
     }
 }

@@ -100,7 +100,14 @@ pub struct PriorSet {
 }
 
 impl PriorSet {
-    pub fn new(past: &PastIntervals, last_epoch_started: Epoch, now: &UpActing, map: &OsdMap) -> Self {
+    /// `started`: when an OSD's copy was last activated, if it is known to be complete; otherwise 0.
+    pub fn new(
+        past: &PastIntervals,
+        last_epoch_started: Epoch,
+        now: &UpActing,
+        map: &OsdMap,
+        started: impl Fn(OsdId) -> Epoch,
+    ) -> Self {
         let mut prior = Self::default();
         prior.probe.extend(members(&now.acting).chain(members(&now.up)));
         for shard in past.all_participants() {
@@ -112,19 +119,19 @@ impl PriorSet {
             }
         }
         for interval in past.mayberw_back_to(last_epoch_started) {
-            prior.consider(interval, map);
+            prior.consider(interval, map, &started);
         }
         prior
     }
 
-    fn consider(&mut self, interval: &CompactInterval, map: &OsdMap) {
+    fn consider(&mut self, interval: &CompactInterval, map: &OsdMap, started: impl Fn(OsdId) -> Epoch) {
         let mut survivors = false;
         let mut waiting_for = SortedMap::new();
         for shard in &interval.acting {
             match lost_at(map, shard.osd) {
                 // It has started with an empty store since, or an operator has given it up. Unlike in Ceph, that says nothing
-                // about the other members: they may still have the interval's writes.
-                Some(lost_at) if lost_at > interval.first => (),
+                // about the other members, so it counts only if it turns out to have the interval's writes after all.
+                Some(lost_at) if lost_at > interval.first => survivors |= started(shard.osd) >= interval.first,
                 _ if map.is_up(shard.osd) => survivors = true,
                 // It was removed from the cluster, so waiting for it would never end.
                 None => (),

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use messages::{MOSDPGLease, MOSDPGLeaseAck};
 use sorted::{SortedMap, SortedSet};
-use types::{EVersion, Epoch, OsdId, PgHistory, PgLease, PgLeaseAck, Timespan};
+use types::{EVersion, OsdId, PgHistory, PgLease, PgLeaseAck, Timespan};
 
 use crate::copy::PgCopy;
 use crate::env::{ClockDelta, Env};
@@ -45,9 +45,8 @@ pub(crate) struct Leases {
     acked: SortedMap<OsdId, Duration>,
     /// Members of earlier intervals may serve until then.
     pub prior_readable_until_ub: Duration,
-    /// The first epoch of the newest interval in which we gave or acknowledged a lease that counts for
-    /// `prior_readable_until_ub`.
-    prior_own: Option<Epoch>,
+    /// On the primary: peering has all the answers that it needs, so later ones do not change that bound.
+    has_all_bounds: bool,
     /// Members of earlier intervals that are down according to the map, but may still be running.
     prior_down: SortedSet<OsdId>,
     /// Those of them that the monitors have confirmed dead in this interval. That remains true when they are removed
@@ -71,35 +70,30 @@ fn minus(a: Duration, delta_ns: i64) -> Duration {
 }
 
 impl Leases {
-    /// The OSD has just started, in the interval that began with epoch `since`: the remaining time in the stored
-    /// history counts from now. If the PG was served before, we may have acknowledged a lease before the restart of
-    /// which nothing is stored; it cannot run longer than one that begins now. (Unlike Ceph, which forgets such a
-    /// lease: if this OSD is the only member of its interval that is asked, a primary that is cut off may then serve
-    /// stale data.)
-    pub fn started(&mut self, now: Duration, prior: Timespan, served: bool, since: Epoch) {
+    /// The OSD has just started: the remaining time in the stored history counts from now. If the PG was served before, we may
+    /// have acknowledged a lease before the restart of which nothing is stored; it cannot run longer than one that begins now.
+    /// (Unlike Ceph, which forgets such a lease: if this OSD is the only member of its interval that is asked, a primary that is
+    /// cut off may then serve stale data.)
+    pub fn started(&mut self, now: Duration, prior: Timespan, served: bool) {
         let prior = prior.to_duration().max(if served { self.interval } else { Duration::ZERO });
         if !prior.is_zero() {
             self.prior_readable_until_ub = now + prior;
         }
-        self.prior_own = served.then_some(since);
     }
 
     /// The PGs share objects through a split or merge, so the other PG's leases count for this one as well.
     pub fn split_from(&mut self, other: &Self) {
         let theirs = other.prior_readable_until_ub.max(other.readable_until_ub);
         self.prior_readable_until_ub = self.prior_readable_until_ub.max(theirs);
-        self.prior_own = self.prior_own.max(other.prior_own);
     }
 
     pub fn set_interval(&mut self, interval: Duration) {
         self.interval = interval;
     }
 
-    /// The interval that began with epoch `ended` is over.
-    pub fn new_interval(&mut self, ua: &UpActing, primary: bool, now: Duration, ended: Epoch, history: &mut PgHistory) {
-        if self.readable_until_ub > now {
-            self.prior_own = Some(ended);
-        }
+    /// An interval is over.
+    pub fn new_interval(&mut self, ua: &UpActing, primary: bool, now: Duration, history: &mut PgHistory) {
+        self.has_all_bounds = false;
         self.prior_readable_until_ub = self.prior_readable_until_ub.max(self.readable_until_ub);
         self.refresh_history(now, history);
         self.prior_down.clear();
@@ -114,44 +108,30 @@ impl Leases {
             if primary { members(&ua.acting).map(|o| (o, Duration::ZERO)).collect() } else { SortedMap::new() };
     }
 
-    fn forget_prior(&mut self) {
-        self.prior_readable_until_ub = Duration::ZERO;
-        self.prior_own = None;
-    }
-
     /// Writes the remaining time into the history that is shared.
     pub fn refresh_history(&mut self, now: Duration, history: &mut PgHistory) {
         if now >= self.prior_readable_until_ub {
-            self.forget_prior();
+            self.prior_readable_until_ub = Duration::ZERO;
         }
         history.prior_readable_until_ub = self.prior_readable_until_ub.saturating_sub(now).into();
     }
 
     /// Merges what a peer's history says about earlier leases (the part of Ceph's `pg_history_t::merge` that depends on
-    /// the clock). To be called before the rest is merged.
+    /// the clock). To be called after the rest is merged.
     ///
-    /// A peer that knows of no later start than the interval of our own lease may not have been a member of that
-    /// interval, so it cannot say that the lease has ended. (Unlike Ceph, where the zero of a backfill target overrides
-    /// what a member knows.)
+    /// The longest bound counts. A shorter one proves nothing: its owner may not have been a member, may have missed the last
+    /// leases, or may have restarted. (Unlike Ceph, which takes that of whoever knows of the latest start, or else the shortest.)
     pub fn merge(&mut self, now: Duration, mine: &mut PgHistory, theirs: &PgHistory) {
+        if !self.has_all_bounds {
+            let until = now + theirs.prior_readable_until_ub.to_duration();
+            self.prior_readable_until_ub = self.prior_readable_until_ub.max(until);
+        }
         self.refresh_history(now, mine);
-        if self.prior_own.is_some_and(|own| theirs.last_interval_started <= own) {
-            return;
-        }
-        let newer = mine.last_interval_started < theirs.last_interval_started;
-        let tighter = mine.last_interval_started == theirs.last_interval_started
-            && theirs.prior_readable_until_ub.ns < mine.prior_readable_until_ub.ns;
-        if newer || tighter {
-            mine.prior_readable_until_ub = theirs.prior_readable_until_ub;
-            self.prior_readable_until_ub = match theirs.prior_readable_until_ub.is_zero() {
-                true => Duration::ZERO,
-                false => now + theirs.prior_readable_until_ub.to_duration(),
-            };
-        }
     }
 
-    /// Notes which members of past intervals are down.
+    /// Peering begins to ask others. Notes which members of past intervals are down.
     pub fn set_prior_down(&mut self, down: &SortedSet<OsdId>) {
+        self.has_all_bounds = false;
         self.prior_down = down.difference(&self.prior_dead).copied().collect();
     }
 
@@ -170,9 +150,10 @@ impl Leases {
     /// An OSD that is up but has not answered may be cut off and still serve; if it is marked down later, it must be
     /// waited for. (Unlike Ceph, which drops the bound as soon as all are up.)
     pub fn all_heard(&mut self) -> bool {
+        self.has_all_bounds = true;
         let freed = self.prior_down.is_empty();
         if freed {
-            self.forget_prior();
+            self.prior_readable_until_ub = Duration::ZERO;
         }
         freed
     }
@@ -186,7 +167,7 @@ impl Leases {
         let acked = self.acked.iter().filter(|(o, _)| **o != whoami).map(|(_, t)| *t).min();
         let min = acked.map_or(self.sent, |a| a.min(self.sent));
         self.readable_until = min;
-        self.readable_until_ub = min;
+        self.readable_until_ub = self.readable_until_ub.max(min);
     }
 
     pub fn lease(&self) -> PgLease {
@@ -384,7 +365,7 @@ mod tests {
         let lease =
             PgLease { readable_until_ub: (9 * SECOND).into(), interval: (9 * SECOND).into(), ..PgLease::default() };
         leases.told(SECOND, &lease, ClockDelta { lb: Some(0), ub: Some(0) });
-        leases.new_interval(&UpActing::default(), true, 2 * SECOND, 10, &mut history);
+        leases.new_interval(&UpActing::default(), true, 2 * SECOND, &mut history);
         (leases, history)
     }
 
@@ -398,10 +379,13 @@ mod tests {
     }
 
     #[test]
-    fn who_knows_of_a_later_start_knows_better() {
+    fn a_longer_bound_counts_until_all_have_answered() {
         let (mut leases, mut mine) = ended_member();
-        let theirs = PgHistory { last_interval_started: 12, ..PgHistory::default() };
+        let theirs = PgHistory { prior_readable_until_ub: (8 * SECOND).into(), ..PgHistory::default() };
         leases.merge(3 * SECOND, &mut mine, &theirs);
+        assert_eq!(leases.prior_readable_until_ub, 11 * SECOND);
+        assert!(leases.all_heard());
+        leases.merge(4 * SECOND, &mut mine, &theirs);
         assert_eq!(leases.prior_readable_until_ub, Duration::ZERO);
     }
 

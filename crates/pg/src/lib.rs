@@ -89,6 +89,7 @@ mod split;
 mod state_history;
 mod stats;
 pub mod track;
+mod unanswered;
 mod waiting;
 pub mod watch;
 

@@ -75,9 +75,9 @@ impl Pg {
         let was_primary = self.pg.leads();
         let same_primary = next.acting_primary == self.pg.ua.acting_primary;
         self.note_confirmed(last, &next);
-        let ended = self.pg.note_interval(last, next);
+        self.pg.note_interval(last, next);
         let leads = self.pg.leads();
-        self.pg.leases.new_interval(&self.pg.ua, leads, env.now.mono, ended, &mut self.pg.info.history);
+        self.pg.leases.new_interval(&self.pg.ua, leads, env.now.mono, &mut self.pg.info.history);
         match &mut self.role {
             Role::Primary(p) => {
                 p.release_reservations(&self.pg, env);
@@ -164,8 +164,8 @@ impl Primary {
 }
 
 impl PgCopy {
-    /// Records the new mapping and the interval that has ended. Gives the epoch that it began with.
-    fn note_interval(&mut self, last: &OsdMap, next: UpActing) -> Epoch {
+    /// Records the new mapping and the interval that has ended.
+    fn note_interval(&mut self, last: &OsdMap, next: UpActing) {
         let (epoch, pgid) = (self.map.epoch, self.id.pgid);
         let was = std::mem::replace(&mut self.ua, next);
         note_past_interval(&mut self.past, &was, &self.info.history, last, epoch, pgid);
@@ -173,7 +173,7 @@ impl PgCopy {
             note_skipped_maps(&mut self.past, &self.ua, &self.map);
         }
         let h = &mut self.info.history;
-        let ended = std::mem::replace(&mut h.same_interval_since, epoch);
+        h.same_interval_since = epoch;
         let pg_num = |map: &OsdMap| map.pool(pgid.pool).map_or(0, |p| p.pg_num);
         if pgid.is_split(pg_num(last), pg_num(&self.map)) {
             h.last_epoch_split = epoch;
@@ -188,7 +188,6 @@ impl PgCopy {
         self.dirty.big = true;
         self.flush = (self.last_submitted > self.last_committed).then_some(self.last_submitted);
         self.note_mapping(epoch);
-        ended
     }
 
     /// Updates the mapping in the statistics, which changed in `epoch`.

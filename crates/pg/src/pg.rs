@@ -216,6 +216,7 @@ impl Pg {
         let pg = &mut self.pg;
         if let Role::Primary(p) = &mut self.role {
             p.kick_backfill(pg, env);
+            p.renew_unanswered(pg, env);
         }
         if let Some(flush) = pg.flush {
             for output in env.out.iter_mut() {

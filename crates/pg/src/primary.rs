@@ -23,6 +23,7 @@ use crate::reserve::Stage;
 use crate::salvage::Salvage;
 use crate::scrub::Scrub;
 use crate::snap_trim::SnapTrim;
+use crate::unanswered::Unanswered;
 
 /// The phase of the interval. The names are Ceph's.
 #[derive(Debug)]
@@ -109,6 +110,7 @@ pub(crate) struct Primary {
     pub trim_to: EVersion,
     pub trim: SnapTrim,
     pub scrub: Scrub,
+    pub unanswered: Unanswered,
     pub salvage: Option<Box<Salvage>>,
     pub resend: Resend,
 }
@@ -131,6 +133,7 @@ impl Primary {
             trim_to: EVersion::ZERO,
             trim: SnapTrim::default(),
             scrub: Scrub::default(),
+            unanswered: Unanswered::default(),
             salvage: None,
             resend: Resend::default(),
         }

@@ -65,8 +65,9 @@ impl Primary {
         if !self.is_active() {
             return;
         }
-        self.backfill_again(pg, env, osd);
+        // Writes go first: backfill may have passed an object only because one of them deletes it.
         self.resend_repops(pg, env, osd);
+        self.backfill_again(pg, env, osd);
         self.reserve_again(pg, env, osd);
         self.transfer_again(pg, env, osd);
         self.scrub.resend(pg, env, osd);

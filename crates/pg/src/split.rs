@@ -99,8 +99,8 @@ impl PgCopy {
         }
         child.note_mapping(self.map.epoch);
         child.leases.split_from(&self.leases);
-        let (leads, since) = (child.leads(), child.info.history.same_interval_since);
-        child.leases.new_interval(&child.ua, leads, env.now.mono, since, &mut child.info.history);
+        let leads = child.leads();
+        child.leases.new_interval(&child.ua, leads, env.now.mono, &mut child.info.history);
         child.dirty = Dirty { info: true, big: true, ..Dirty::default() };
 
         let (coll, dest) = (self.coll(), child.coll());

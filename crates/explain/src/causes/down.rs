@@ -57,16 +57,17 @@ pub(super) fn finding(f: &Facts, blocking: Vec<OsdId>, pgs: Vec<PgId>) -> Findin
     }
 }
 
-/// The last interval in which only OSDs that are down now served the PG.
+/// The last interval in which the PG was served only by OSDs that are down now, or have lost their data.
 fn served_by_missing_osds(f: &Facts, id: PgId) -> Option<String> {
     let past = &f.queries.get(&id)?.past;
-    let missing = past.iter().rfind(|i| !i.acting.is_empty() && i.acting.iter().all(|osd| !f.is_up(*osd)))?;
+    let is_missing = |osd: &OsdId, since| !f.is_up(*osd) || f.osds.get(osd).is_some_and(|o| o.lost_at > since);
+    let missing = past.iter().rfind(|i| !i.acting.is_empty() && i.acting.iter().all(|osd| is_missing(osd, i.first)))?;
     let osds = words::osds(&missing.acting);
     Some(format!("only {osds} served PG {id} in epochs {} to {}", missing.first, missing.last))
 }
 
-/// A PG needs one member of each former acting set, and one that is declared lost counts as such. So it does not wait for the
-/// others either, whose disks may be intact.
+/// A PG needs one member of each former acting set, unless all of them are lost. A primary of Ceph or of the first release goes
+/// on when one is, although the disks of the others may be intact.
 fn declare_lost(f: &Facts, osd: OsdId, blocking: &[OsdId], pgs: &[PgId]) -> Advice {
     let objects: u64 = pgs.iter().filter_map(|id| f.pgs.get(id)).map(|pg| pg.objects).sum();
     // An incomplete copy may report no objects.
@@ -81,7 +82,7 @@ fn declare_lost(f: &Facts, osd: OsdId, blocking: &[OsdId], pgs: &[PgId]) -> Advi
             format!("osd.{osd} may have the only copy of some writes; do this only if its disk is gone for good"),
         ),
         others => (
-            format!("{does}, perhaps without waiting for {}", words::osds(others)),
+            format!("{does}, at the latest when you have given up on {} too", words::osds(others)),
             format!("{} have", words::osds(blocking)),
             format!(
                 "{} may have the same writes; do this only if all these disks are gone for good, not just one",

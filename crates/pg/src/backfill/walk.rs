@@ -347,6 +347,9 @@ impl Backfill {
         // How far a target certainly is.
         let position = self.theirs.values().map(|i| &i.begin).chain([&self.ours.begin]).min();
         let next = self.in_flight.first().or(position).cloned().unwrap_or_else(HObject::max);
+        // Not into the middle of a family: the clone may turn out to be divergent, and be made again by a write to its head.
+        let last_clone = self.passed.range(..&next).next_back().filter(|(soid, _)| soid.is_snap() && !next.is_max());
+        let next = last_clone.map(|(clone, _)| clone.with_snap(0)).unwrap_or(next);
         let later = self.passed.split_off(&next);
         let passed = std::mem::replace(&mut self.passed, later);
         let mut reached = passed.keys().next_back().cloned();

@@ -82,13 +82,16 @@ impl Primary {
         }
     }
 
-    /// While down, only the history is of interest: it may show that we need not wait.
+    /// While down, only the history is of interest, and the copies of OSDs that count as lost: they may show that we need not
+    /// wait.
     pub(super) fn down_notified(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, info: &PgInfo, sent: Epoch) {
         let old_start = pg.info.history.last_epoch_started;
-        if pg.is_this_life(from, sent) && !self.peers.info.contains_key(&from) {
+        let is_new = pg.is_this_life(from, sent) && !self.peers.info.contains_key(&from);
+        let may_have_survived = is_new && pg.map.info(from).lost_at > 0 && self.take_info(pg, env, from, info, sent);
+        if is_new {
             pg.update_history(env, &info.history);
         }
-        if pg.info.history.last_epoch_started > old_start {
+        if may_have_survived || pg.info.history.last_epoch_started > old_start {
             self.get_info(pg, env);
         }
     }

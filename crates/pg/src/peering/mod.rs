@@ -102,7 +102,10 @@ impl Primary {
 
     pub(crate) fn build_prior(&mut self, pg: &mut PgCopy) -> PriorSet {
         let les = pg.info.history.last_epoch_started;
-        let prior = PriorSet::new(&pg.past, les, &pg.ua, &pg.map);
+        let infos = self.all_infos(pg);
+        let started =
+            |osd| infos.get(&osd).filter(|info| !info.is_incomplete()).map_or(0, |info| info.last_epoch_started);
+        let prior = PriorSet::new(&pg.past, les, &pg.ua, &pg.map, started);
         self.need_up_thru = pg.map.info(pg.whoami).up_thru < pg.info.history.same_interval_since
             && !injected_bugs::has(Bug::SkippedUpThru);
         pg.leases.set_prior_down(&prior.down);
@@ -211,9 +214,8 @@ impl PgCopy {
     /// Merges the history that another copy knows.
     pub(crate) fn update_history(&mut self, env: &Env, theirs: &PgHistory) {
         let history = &mut self.info.history;
-        self.leases.merge(env.now.mono, history, theirs);
         let changed = history.merge(theirs);
-        self.leases.refresh_history(env.now.mono, history);
+        self.leases.merge(env.now.mono, history, theirs);
         if !changed {
             return;
         }

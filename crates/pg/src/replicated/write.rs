@@ -55,6 +55,9 @@ struct Sent {
     poid: HObject,
     /// The object did not exist before.
     creates: bool,
+    /// The backfill targets that had not reached the object. They must not get the data later either: backfill may pass the
+    /// object without sending it, if a further write deletes it.
+    only_logged_by: Vec<OsdId>,
     entries: Bytes,
     data: DataSegment,
 }
@@ -217,7 +220,9 @@ impl Primary {
             let snaps = ws.log[0].rare().snaps_raw.len() / size_of::<SnapId>();
             op.share.raise_to((data.len() + snaps * snap_map::BYTES_PER_SNAP) as u64);
         }
-        let sent = Sent { reqid, poid, creates, entries, data };
+        let only_logged_by =
+            self.backfill_targets.iter().copied().filter(|o| !self.is_backfilled_at(*o, &poid)).collect();
+        let sent = Sent { reqid, poid, creates, only_logged_by, entries, data };
         let need = if env.space.is_low() { space_needed(env.store, pg.coll(), &ws.txn) } else { 0 };
         if ws.leaves_out_snapset() {
             pg.contexts.resend_snapsets();
@@ -261,10 +266,10 @@ impl Primary {
             pg_trim_to: self.trim_to,
             from: PgShard::from(pg.whoami),
             min_last_complete_ondisk: pg.last_update_ondisk,
-            data: match self.is_backfilled_at(osd, &sent.poid) {
-                true if sent.creates && self.backfill.may_still_have(osd, &sent.poid) => sent.after_removal(pg.coll()),
-                true => sent.data.clone(),
-                false => Transaction::new().to_segment(&KnownCrcs::NONE),
+            data: match sent.only_logged_by.contains(&osd) {
+                true => Transaction::new().to_segment(&KnownCrcs::NONE),
+                false if sent.creates && self.backfill.may_still_have(osd, &sent.poid) => sent.after_removal(pg.coll()),
+                false => sent.data.clone(),
             },
             ..MOSDRepOp::default()
         };

@@ -116,8 +116,8 @@ impl PgCopy {
             let text = format!("copies of a clone of {head} differ: run `ceph pg repair {}` first", self.id.pgid);
             return Err((EBUSY, text));
         }
-        if results.is_some_and(Results::omits_objects) {
-            let text = format!("the copies of too many objects differ: run `ceph pg repair {}` first", self.id.pgid);
+        if results.is_some_and(|r| r.omits_clones) {
+            let text = format!("the copies of too many clones differ: run `ceph pg repair {}` first", self.id.pgid);
             return Err((EBUSY, text));
         }
         let unreadable = |e: ReadError| (EIO, format!("cannot read {head}: {e}"));

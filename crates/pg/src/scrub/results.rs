@@ -25,6 +25,8 @@ type Key = (String, Vec<u8>);
 pub struct Results {
     objects: List,
     snapsets: List,
+    /// The copies of clones differ that are not listed.
+    pub omits_clones: bool,
 }
 
 /// Encoded findings of one kind.
@@ -62,15 +64,11 @@ fn key(id: &ScrubObjectId) -> Key {
 impl Results {
     pub fn add_object(&mut self, found: &InconsistentObject) {
         self.objects.add(&found.object, found);
+        self.omits_clones |= self.objects.is_truncated && found.object.snap != SNAP_HEAD;
     }
 
     pub fn add_snapset(&mut self, found: &InconsistentSnapset) {
         self.snapsets.add(&found.object, found);
-    }
-
-    /// Whether the copies of objects differ that are not listed.
-    pub fn omits_objects(&self) -> bool {
-        self.objects.is_truncated
     }
 
     /// Whether nothing is wrong with an object, or no longer.

@@ -1,0 +1,95 @@
+//! Requests that were carried out, and are answered when their objects have been recovered.
+//!
+//! That can take long, for example if the object is unfound, and a PG remembers a request only for
+//! `osd_pg_log_dups_tracked` writes. So that it is not carried out a second time, its result is logged again in time. All members
+//! then have it, and so will the next primary. (Ceph forgets it.)
+
+use std::collections::BTreeMap;
+
+use os::Transaction;
+use types::{HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version};
+
+use crate::client::ClientOp;
+use crate::copy::PgCopy;
+use crate::env::Env;
+use crate::log::Recorded;
+use crate::ops::WriteSet;
+use crate::primary::Primary;
+
+#[derive(Debug, Default)]
+pub(crate) struct Unanswered {
+    /// With the objects that they wait for.
+    requests: BTreeMap<OsdReqId, HObject>,
+    /// The number of the PG's write after which they are logged again.
+    renew_at: Version,
+}
+
+/// After so many other writes, results are logged again. No more requests than that are followed, or their entries would
+/// displace each other.
+fn period(env: &Env) -> usize {
+    (env.cfg.pg_log_dups_tracked / 4).max(1)
+}
+
+impl Primary {
+    /// A request is in the log. All members have its entry, but its data may be on a single disk: then it waits.
+    pub(crate) fn answer_when_recovered(
+        &mut self,
+        pg: &mut PgCopy,
+        env: &mut Env,
+        op: ClientOp,
+        mut recorded: Recorded,
+    ) {
+        let head = op.head();
+        let clone =
+            pg.log.last_before(recorded.version).filter(|e| e.op == LogOp::Clone && e.soid.is_same_family(&head));
+        // It must not pass earlier ones that wait for a clone.
+        let clones = [pg.waiting.clone_awaited(&head), clone.map(|e| &e.soid)];
+        let Some(soid) =
+            [Some(&head)].into_iter().chain(clones).flatten().find(|soid| self.is_unrecovered(pg, soid)).cloned()
+        else {
+            if self.unanswered.requests.remove(&op.reqid).is_some() {
+                // Its first entry is on disk. If it waited for a renewal, later requests would pass it.
+                recorded.version = recorded.version.min(pg.last_update_ondisk);
+            }
+            return pg.answer_again(env, op, recorded);
+        };
+        let Unanswered { requests, renew_at } = &mut self.unanswered;
+        if requests.len() < period(env) {
+            let due = recorded.version.version + period(env) as u64;
+            *renew_at = if requests.is_empty() { due } else { due.min(*renew_at) };
+            requests.insert(op.reqid, soid.clone());
+        }
+        self.wait_for_object(pg, env, op, soid);
+    }
+
+    fn is_unrecovered(&self, pg: &PgCopy, soid: &HObject) -> bool {
+        pg.missing.contains(soid) || self.recovery.is_settling(soid) || self.missing_loc.needs(soid).is_some()
+    }
+
+    /// Logs the results of the requests that still wait, if that is due.
+    pub(crate) fn renew_unanswered(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        if self.unanswered.requests.is_empty() || pg.log.head.version < self.unanswered.renew_at || !self.serves(pg) {
+            return;
+        }
+        for (reqid, soid) in std::mem::take(&mut self.unanswered.requests) {
+            let Some(recorded) = pg.log.request(&reqid).filter(|_| self.is_unrecovered(pg, &soid)) else { continue };
+            let entry = LogEntry {
+                // The only kind that changes no object.
+                op: LogOp::Error,
+                soid: soid.clone(),
+                version: pg.next_version(),
+                reqid,
+                user_version: recorded.user_version,
+                return_code: recorded.return_code,
+                rare: RareOfEntry { op_returns: recorded.op_returns, ..RareOfEntry::default() }.boxed(),
+                mod_desc: ObjectModDesc::unrollbackable(),
+                ..LogEntry::default()
+            };
+            let (txn, stats) = (Transaction::new(), ObjectStatSum::default());
+            let ws = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
+            self.submit_write(pg, env, None, reqid, ws);
+            self.unanswered.requests.insert(reqid, soid);
+        }
+        self.unanswered.renew_at = pg.log.head.version + period(env) as u64;
+    }
+}
