@@ -124,6 +124,7 @@ fn run(id: OsdId, uuid: Uuid, fsid: Uuid, mons: Vec<MonAddr>, pgs: Pgs) -> Resul
         listening: endpoints.listening(),
         mons,
         hostname: host,
+        pid: 1,
         options: vec![],
         metadata: place.into(),
         seed: id as u64,

@@ -101,6 +101,7 @@ impl Host {
             fsid: Uuid::from_random([1; 16]),
             listening: listening(6700),
             hostname: "here".to_owned(),
+            pid: 1,
             entropy,
             ..mon::Setup::default()
         };
@@ -121,6 +122,7 @@ impl Host {
                 listening: listening(6800),
                 mons: vec![MonAddr { rank: 0, addrs: mon.into() }],
                 hostname: "here".to_owned(),
+                pid: 1,
                 options: Vec::new(),
                 metadata: sorted::SortedMap::new(),
                 seed,

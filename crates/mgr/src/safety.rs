@@ -6,7 +6,7 @@ use sorted::SortedSet;
 use types::dump::Dump;
 use types::errno::{EAGAIN, EBUSY};
 use types::flags::pg_state;
-use types::{OsdId, PgId, PgStat};
+use types::{OsdId, PgId, PgShard, PgStat};
 
 use crate::stats::PgMap;
 
@@ -43,7 +43,11 @@ impl OfflineReport {
             false => s.acting.clone(),
         };
         let is_stopped = |osd: &OsdId| self.osds.contains(osd);
-        let counted = if complete.iter().any(is_stopped) {
+        // Objects that members lack may be on a single OSD, which need not be a member.
+        let is_gone = |shard: &PgShard| is_stopped(&shard.osd) || !map.is_up(shard.osd);
+        let mut locations = s.object_location_counts.keys();
+        let hides_objects = locations.any(|at| at.iter().any(|shard| is_stopped(&shard.osd)) && at.iter().all(is_gone));
+        let counted = if hides_objects || complete.iter().any(is_stopped) {
             &complete
         } else if s.acting.iter().any(is_stopped) {
             // Unlike in Ceph, also if a member stops that is still recovering: the PG needs `min_size` members.
@@ -66,7 +70,7 @@ impl OfflineReport {
         if s.state & pg_state::ACTIVE == 0 {
             add_to(&mut self.already_inactive);
         }
-        if min_size.is_some_and(|min_size| left < min_size) {
+        if hides_objects || min_size.is_some_and(|min_size| left < min_size) {
             add_to(&mut self.become_inactive);
         }
         if is_bad {
@@ -253,7 +257,7 @@ mod tests {
 
     use node::Now;
     use osdmap::{Incremental, WEIGHT_IN, state};
-    use types::{PgPool, PgShard, UTime};
+    use types::{PgPool, UTime};
 
     use super::*;
 
@@ -305,6 +309,16 @@ mod tests {
         assert!(is_ok(&map, &[0, 1, 2], &[0, 1], 2), "two complete copies are left");
         stop(&mut map, &[2]);
         assert!(!is_ok(&map, &[0, 1], &[0], 1), "clients would wait: a single copy would be left");
+    }
+
+    #[test]
+    fn an_osd_that_alone_has_some_objects_is_needed_even_if_it_is_no_member() {
+        for acting in [&[0, 1, 2][..], &[0, 1]] {
+            let mut pgs = with_pg(pg_state::ACTIVE | pg_state::DEGRADED, acting, &[]);
+            assert!(ok_to_stop(&pgs, &map(), [2].into(), 1).is_ok());
+            pgs.pgs.get_mut(&PgId::new(1, 0)).unwrap().object_location_counts.insert([PgShard::from(2)].into(), 1);
+            assert!(!ok_to_stop(&pgs, &map(), [2].into(), 1).is_ok());
+        }
     }
 
     #[test]

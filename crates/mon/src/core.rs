@@ -157,7 +157,7 @@ impl Mon {
             setup.mons = vec![(setup.name.clone(), setup.listening.public)];
             setup.is_founder = true;
         }
-        let vars = Vars::of(&format!("mon.{}", setup.name), &setup.hostname).with_pid(setup.listening.mgr.nonce);
+        let vars = Vars::of(&format!("mon.{}", setup.name), &setup.hostname).with_pid(setup.pid);
         let mut config = Config::daemon().with_vars(vars);
         for (name, value) in &setup.options {
             // Invalid options are reported where the file is read.

@@ -77,6 +77,8 @@ pub struct Setup {
     /// From the configuration file and the command line: (option, value).
     pub options: Vec<(String, String)>,
     pub hostname: String,
+    /// For `$pid` in options.
+    pub pid: u32,
     /// Information about the host (kernel, distribution, CPU).
     pub metadata: sorted::SortedMap<String, String>,
     /// The key that the monitors share, until there is a replicated state that has it. For a new cluster also the keys of

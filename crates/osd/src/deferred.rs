@@ -52,6 +52,12 @@ impl DeferredMessages {
         }
     }
 
+    /// A copy that is going away has dropped operations of this client, which were for the PG's next copy.
+    pub fn note_dropped(&mut self, conn: ConnId, id: SpgId) {
+        self.dropped.insert((conn, id));
+        self.retry = true;
+    }
+
     /// Whether this client's operations for the PG are dropped until it is disconnected.
     pub fn drops(&self, conn: ConnId, id: SpgId) -> bool {
         !self.dropped.is_empty() && self.dropped.contains(&(conn, id))

@@ -3,7 +3,7 @@
 use messages::{Body, Message};
 use monclient::Event;
 use node::{ConnId, Endpoint, Level, Now};
-use pg::Stray;
+use pg::{Pg, Stray};
 use types::{Epoch, OsdId, SpgId};
 
 use crate::context::Cx;
@@ -98,7 +98,7 @@ impl Osd {
         let Some(maps) = &self.maps else { return };
         let (pgs, map, me) = (&self.pgs, maps.current(), self.setup.whoami);
         let leads = |id: SpgId| map.pg_exists(id.pgid) && map.pg_to_up_acting(id.pgid).acting_primary == me;
-        for conn in self.deferred.take_dropped(|id| !pgs.contains_key(&id) && leads(id)) {
+        for conn in self.deferred.take_dropped(|id| !is_here(pgs.get(&id)) && leads(id)) {
             let peer = self.conns.get(&conn).map(|c| c.peer().name);
             // OSDs, which copy objects, repeat their requests by themselves.
             if let Some(client) = peer.filter(|name| !name.is_osd()) {
@@ -120,7 +120,7 @@ impl Osd {
         if self.deferred.drops(conn, id) {
             return;
         }
-        if self.pgs.contains_key(&id) {
+        if is_here(self.pgs.get(&id)) {
             if self.deferred.has_any_for(conn, id) {
                 // The PG arrived while this OSD was down. Earlier operations go first, or an older write could replace
                 // a newer one.
@@ -192,6 +192,7 @@ impl Osd {
         if matches!(msg.body, Body::MOSDRepOp(_) | Body::MOSDPGPush(_)) {
             self.note_fullness(cx);
         }
+        self.drop_overtaken_pushes(&msg);
         if self.defer_push(conn, &msg) {
             return;
         }
@@ -204,6 +205,12 @@ impl Osd {
             self.sub_ops.begin(cx.now, last.0, sub_op, &mut self.tracker);
         }
     }
+}
+
+/// Whether a PG can take clients' operations. A copy that is being deleted cannot: if the PG belongs here again, they wait for
+/// the next one.
+fn is_here(pg: Option<&Pg>) -> bool {
+    pg.is_some_and(|pg| !pg.is_deleting())
 }
 
 /// Whether only OSDs, monitors and managers send it to OSDs. Clients' operations do not get here.

@@ -85,6 +85,8 @@ pub struct Setup {
     pub listening: Listening,
     pub mons: Vec<MonAddr>,
     pub hostname: String,
+    /// For `$pid` in options.
+    pub pid: u32,
     /// Names and values from the configuration file and the command line.
     pub options: Vec<(String, String)>,
     /// The host's part of `osd metadata`.
@@ -194,7 +196,7 @@ pub struct Osd {
 
 impl Osd {
     pub fn new(setup: Setup) -> Self {
-        let vars = Vars::of(&format!("osd.{}", setup.whoami), &setup.hostname).with_pid(setup.listening.public.nonce);
+        let vars = Vars::of(&format!("osd.{}", setup.whoami), &setup.hostname).with_pid(setup.pid);
         let mut cfg = Config::daemon().with_vars(vars);
         for (name, value) in &setup.options {
             // Errors are reported where the command line and the file are read.

@@ -114,7 +114,7 @@ mod tests {
         let (mut osd, _) = learn(osd, &store, first, 1);
         let cx = &mut Cx { now: at(2), store: &store, out: &mut Vec::new() };
         let pgs = [(id, (2, UTime::default()))].into();
-        osd.pg_creates_requested(cx, &MOSDPGCreate2 { epoch: 3, pgs });
+        osd.pg_creates_requested(cx, &MOSDPGCreate2 { epoch: 3, pgs, ..MOSDPGCreate2::default() });
         osd.create_requested_pgs(cx);
         let (mut osd, _) = learn(osd, &store, led_by(3, 0), 3);
         osd.create_requested_pgs(cx);

@@ -89,6 +89,7 @@ impl Osd {
             PgOutput::Fetch { token, source } => self.copies.start(id, token, *source, self.pg_cfg.copy_chunk),
             PgOutput::ToClient { conn, msg, after } => cx.out.push(Output::Send { to: Dest::Conn(conn), msg, after }),
             PgOutput::DiskFails { why } => self.store_failed(cx, &why),
+            PgOutput::Recall { conn } => self.deferred.note_dropped(conn, id),
             PgOutput::ShareMap { conn, has } => self.map_shares.push((conn, has)),
             PgOutput::Submit { token, txn } => {
                 self.submitted.push_back((token, Some(id)));

@@ -15,7 +15,7 @@ use os::{CompressionMode, ObjectRead, PoolSpace};
 use pg::{Pg, PoolSize};
 use sorted::SortedMap;
 use types::options::Config;
-use types::{HObject, OsdId, PoolId, SpgId};
+use types::{HObject, LogEntry, OsdId, PoolId, SpgId};
 
 use crate::context::Cx;
 use crate::recovery_throttle::{Allowed, ClientLatency, RecoveryThrottle};
@@ -219,6 +219,19 @@ impl Osd {
         defer
     }
 
+    /// Forgets the deferred pushes of the objects that a replicated write changes: the primary has given them up, and they would
+    /// undo the write.
+    pub(crate) fn drop_overtaken_pushes(&mut self, msg: &Message) {
+        let Body::MOSDRepOp(m) = &msg.body else { return };
+        if self.recovery.deferred_pushes.is_empty() {
+            return;
+        }
+        let entries: Vec<LogEntry> = denc::from_bytes(m.log_entries.clone()).unwrap_or_default();
+        for entry in entries.into_iter().filter(|entry| !entry.is_error()) {
+            self.recovery.deferred_pushes.remove(&(m.pgid, m.from.osd, entry.soid));
+        }
+    }
+
     /// Forgets the deferred pushes of a session that was lost. Their sender starts again, and they would overtake that.
     pub(crate) fn drop_deferred_pushes(&mut self, conn: ConnId) {
         self.recovery.deferred_pushes.retain(|_, waiting| {
@@ -374,5 +387,18 @@ mod tests {
         assert_eq!(waiting_after(2, 5), [2]);
         assert_eq!(waiting_after(1, 5), [2, 1]);
         assert_eq!(waiting_after(3, 6), [3]);
+    }
+
+    #[test]
+    fn a_write_to_an_object_drops_its_push_that_waits_for_space() {
+        let (mut osd, _) = crate::testing::osd();
+        osd.space.set_local(0, 1 << 30);
+        let push = MOSDPGPush { pushes: vec![PushOp::default()], ..MOSDPGPush::default() };
+        assert!(osd.defer_push(ConnId(1), &push.into()));
+        for (op, left) in [(types::LogOp::Error, 1), (types::LogOp::Modify, 0)] {
+            let log_entries = denc::to_bytes(&vec![LogEntry { op, ..LogEntry::default() }], types::features::ALL);
+            osd.drop_overtaken_pushes(&messages::MOSDRepOp { log_entries, ..Default::default() }.into());
+            assert_eq!(osd.recovery.deferred_pushes.len(), left);
+        }
     }
 }

@@ -27,6 +27,7 @@ pub(crate) fn osd() -> (Osd, MemStore) {
         listening: node::Listening::default(),
         mons: Vec::new(),
         hostname: "h".into(),
+        pid: 1,
         options: Vec::new(),
         metadata: Default::default(),
         seed: 1,

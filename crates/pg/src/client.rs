@@ -705,6 +705,12 @@ impl PgCopy {
         }
     }
 
+    /// This copy is going away. What waits for a later map is meant for the PG as it is then.
+    pub(crate) fn recall_ops_for_later_maps(&mut self, env: &mut Env) {
+        let ops = std::iter::from_fn(|| self.waiting.for_map.pop());
+        env.out.extend(ops.map(|op| PgOutput::Recall { conn: op.conn }));
+    }
+
     /// Whether the client will resend this op, perhaps to another OSD, so that it must not be carried out here (Ceph:
     /// `can_discard_op`).
     fn is_outdated(&self, op: &ClientOp) -> bool {

@@ -99,6 +99,10 @@ pub enum PgOutput {
     DiskFails {
         why: String,
     },
+    /// Operations of this client were dropped that it will not resend unless its session ends.
+    Recall {
+        conn: ConnId,
+    },
     /// An operation was dropped that the client will resend once it has a newer map than this.
     ShareMap {
         conn: ConnId,

@@ -130,7 +130,7 @@ impl PriorSet {
         for shard in &interval.acting {
             match lost_at(map, shard.osd) {
                 // It has started with an empty store since, or an operator has given it up. Unlike in Ceph, that says nothing
-                // about the other members, so it counts only if it turns out to have the interval's writes after all.
+                // about the other members, so it counts only if it turns out to have a copy from that interval after all.
                 Some(lost_at) if lost_at > interval.first => survivors |= started(shard.osd) >= interval.first,
                 _ if map.is_up(shard.osd) => survivors = true,
                 // It was removed from the cluster, so waiting for it would never end.

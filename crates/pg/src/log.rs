@@ -168,7 +168,10 @@ impl PgLog {
         for e in &divergent {
             self.changed.push(e.version);
             self.unindex_hash(e);
-            self.unindex_requests(e);
+        }
+        if !divergent.is_empty() {
+            // An earlier entry may have the same request.
+            self.requests = OnceLock::new();
         }
         self.head = head;
         divergent
@@ -387,10 +390,10 @@ impl PgLog {
         })
     }
 
-    /// Adds a request, unless it is known already.
+    /// Adds a request, unless it is known by a later version.
     fn index_older_request(&mut self, id: OsdReqId, version: EVersion) {
         if let Some(requests) = self.requests.get_mut() {
-            requests.entry(id).or_insert(version);
+            requests.entry(id).and_modify(|known| *known = version.max(*known)).or_insert(version);
         }
     }
 

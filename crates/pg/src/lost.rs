@@ -62,12 +62,12 @@ impl Primary {
             let why = "an OSD outside the acting set may have unfound objects, try again when recovery has asked it";
             return Err((EAGAIN, why.into()));
         }
+        pg.info.stats.stats_invalid = true;
         for soid in unfound {
             if how == Lost::Delete || !self.keep_readable_copy(pg, env, &soid) {
                 self.give_up_object(pg, env, soid, how);
             }
         }
-        pg.info.stats.stats_invalid = true;
         self.resume(pg, env);
         pg.stat_changed(env);
         let text = format!("pg has {count} objects unfound and apparently lost marking");
@@ -217,6 +217,9 @@ impl PgCopy {
                 self.missing.add_next_event(e);
                 self.contexts.forget(&e.soid);
                 self.dirty.info = true;
+            } else if e.is_delete() {
+                // Backfill may have sent it already, and will not return to it.
+                self.txn.push(TxOp::Remove { coll: self.coll(), oid: e.soid.clone().into() });
             }
         }
     }

@@ -11,8 +11,8 @@ use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};
 
 impl Pg {
-    /// Advances to the next map (`env.map`, one epoch later unless the monitors no longer have that). A new interval resets peering. Gives the PGs that split
-    /// off, which are at this map, too.
+    /// Advances to the next map (`env.map`, one epoch later unless the monitors no longer have that). A new interval resets
+    /// peering. Gives the PGs that split off, which are at this map, too.
     pub fn advance_map(&mut self, env: &mut Env) -> Vec<Self> {
         let pg = &mut self.pg;
         let last = std::mem::replace(&mut pg.map, env.map.clone());

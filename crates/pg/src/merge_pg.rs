@@ -142,6 +142,7 @@ impl Pg {
             Role::Deleting(_) | Role::Failed => (),
         }
         self.interrupt_ops(env, false);
+        self.pg.recall_ops_for_later_maps(env);
         env.out.push(PgOutput::PgTempDone);
         self.finish(env);
     }

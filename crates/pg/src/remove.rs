@@ -51,6 +51,7 @@ impl Pg {
 
     pub(crate) fn start_delete(&mut self, env: &mut Env) {
         let pg = &mut self.pg;
+        pg.recall_ops_for_later_maps(env);
         pg.info.last_backfill = HObject::min();
         pg.info.last_update = EVersion::ZERO;
         pg.info.last_complete = EVersion::ZERO;

@@ -65,11 +65,11 @@ impl Primary {
         if !self.is_active() {
             return;
         }
-        // Writes go first: backfill may have passed an object only because one of them deletes it.
+        // Writes and recovery go first: backfill may have passed an object only because one of them deletes it.
         self.resend_repops(pg, env, osd);
+        self.transfer_again(pg, env, osd);
         self.backfill_again(pg, env, osd);
         self.reserve_again(pg, env, osd);
-        self.transfer_again(pg, env, osd);
         self.scrub.resend(pg, env, osd);
         if self.peers.purged.contains(&osd) {
             env.send_osd(osd, MOSDPGRemove { epoch: pg.map.epoch, pg_list: vec![pg.id] });

@@ -291,8 +291,11 @@ impl Primary {
             {
                 self.reserve_next(pg, env);
             }
-            Some(Stage::WaitRemoteRecoveryReserved(_) | Stage::Recovering) => (),
-            Some(Stage::WaitRemoteBackfillReserved(_) | Stage::Backfilling) if is_target => (),
+            // It holds its slot. One whose turn has not come may still hold an earlier one, and gets the release below.
+            Some(Stage::WaitRemoteRecoveryReserved(left)) if !left.contains(&osd) => (),
+            Some(Stage::WaitRemoteBackfillReserved(left)) if is_target && !left.contains(&osd) => (),
+            Some(Stage::Recovering) => (),
+            Some(Stage::Backfilling) if is_target => (),
             _ if is_target => {
                 let kind = MBackfillReserve::RELEASE;
                 env.send_osd(osd, MBackfillReserve { pgid, query_epoch, kind, ..MBackfillReserve::default() });

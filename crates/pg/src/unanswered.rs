@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use os::Transaction;
-use types::{HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version};
+use types::{EVersion, HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -18,8 +18,8 @@ use crate::primary::Primary;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unanswered {
-    /// With the objects that they wait for.
-    requests: BTreeMap<OsdReqId, HObject>,
+    /// With the object that each waits for, and its version before we logged it again.
+    requests: BTreeMap<OsdReqId, (HObject, EVersion)>,
     /// The number of the PG's write after which they are logged again.
     renew_at: Version,
 }
@@ -32,34 +32,33 @@ fn period(env: &Env) -> usize {
 
 impl Primary {
     /// A request is in the log. All members have its entry, but its data may be on a single disk: then it waits.
-    pub(crate) fn answer_when_recovered(
-        &mut self,
-        pg: &mut PgCopy,
-        env: &mut Env,
-        op: ClientOp,
-        mut recorded: Recorded,
-    ) {
-        let head = op.head();
-        let clone =
-            pg.log.last_before(recorded.version).filter(|e| e.op == LogOp::Clone && e.soid.is_same_family(&head));
-        // It must not pass earlier ones that wait for a clone.
-        let clones = [pg.waiting.clone_awaited(&head), clone.map(|e| &e.soid)];
-        let Some(soid) =
-            [Some(&head)].into_iter().chain(clones).flatten().find(|soid| self.is_unrecovered(pg, soid)).cloned()
-        else {
-            if self.unanswered.requests.remove(&op.reqid).is_some() {
-                // Its first entry is on disk. If it waited for a renewal, later requests would pass it.
-                recorded.version = recorded.version.min(pg.last_update_ondisk);
-            }
-            return pg.answer_again(env, op, recorded);
+    pub(crate) fn answer_when_recovered(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, recorded: Recorded) {
+        let Some(soid) = self.unrecovered_part(pg, env, &op.head()) else {
+            // If it waited for the commit of a renewal, later requests would pass it.
+            let version = self.unanswered.requests.remove(&op.reqid).map_or(recorded.version, |(_, first)| first);
+            return pg.answer_again(env, op, Recorded { version, ..recorded });
         };
         let Unanswered { requests, renew_at } = &mut self.unanswered;
-        if requests.len() < period(env) {
+        if let Some((awaited, _)) = requests.get_mut(&op.reqid) {
+            *awaited = soid.clone();
+        } else if requests.len() < period(env) {
             let due = recorded.version.version + period(env) as u64;
             *renew_at = if requests.is_empty() { due } else { due.min(*renew_at) };
-            requests.insert(op.reqid, soid.clone());
+            requests.insert(op.reqid, (soid.clone(), recorded.version));
         }
         self.wait_for_object(pg, env, op, soid);
+    }
+
+    /// What a member lacks of the last writes to an object: its head, or the newest clone, which one of them may have made.
+    fn unrecovered_part(&self, pg: &PgCopy, env: &Env, head: &HObject) -> Option<HObject> {
+        if self.is_unrecovered(pg, head) {
+            return Some(head.clone());
+        }
+        self.missing_loc.all().next()?;
+        let newest = pg.family(env, head).clones.last().map(|snap| head.with_snap(*snap));
+        let newest = newest.filter(|clone| !self.missing_loc.is_unfound(clone));
+        // It must not pass earlier ones that wait for a clone.
+        pg.waiting.clone_awaited(head).cloned().into_iter().chain(newest).find(|clone| self.is_unrecovered(pg, clone))
     }
 
     fn is_unrecovered(&self, pg: &PgCopy, soid: &HObject) -> bool {
@@ -71,7 +70,7 @@ impl Primary {
         if self.unanswered.requests.is_empty() || pg.log.head.version < self.unanswered.renew_at || !self.serves(pg) {
             return;
         }
-        for (reqid, soid) in std::mem::take(&mut self.unanswered.requests) {
+        for (reqid, (soid, first)) in std::mem::take(&mut self.unanswered.requests) {
             let Some(recorded) = pg.log.request(&reqid).filter(|_| self.is_unrecovered(pg, &soid)) else { continue };
             let entry = LogEntry {
                 // The only kind that changes no object.
@@ -88,7 +87,7 @@ impl Primary {
             let (txn, stats) = (Transaction::new(), ObjectStatSum::default());
             let ws = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
             self.submit_write(pg, env, None, reqid, ws);
-            self.unanswered.requests.insert(reqid, soid);
+            self.unanswered.requests.insert(reqid, (soid, first));
         }
         self.unanswered.renew_at = pg.log.head.version + period(env) as u64;
     }

@@ -138,11 +138,12 @@ impl Waiting {
         !self.for_room.is_empty()
     }
 
-    /// The client will repeat this op, so its later ones on the object must not come first. Only those that need a newer map
-    /// or the lock are not behind it anyway.
+    /// The client will repeat this op, so its later ones on the object must not come first. Those that wait for the object or
+    /// for the activation are behind it anyway.
     pub fn drop_later(&mut self, op: &ClientOp) {
         let head = op.head();
-        for ops in self.for_lock.get_mut(&head).into_iter().chain([&mut self.for_map]) {
+        let others = [&mut self.for_map, &mut self.for_readable, &mut self.for_scrub, &mut self.for_room];
+        for ops in self.for_lock.get_mut(&head).into_iter().chain(others) {
             ops.retain(|o| o.conn != op.conn || o.arrival < op.arrival || o.head() != head);
         }
     }

@@ -117,7 +117,10 @@ impl Mon {
             let mut theirs = theirs.flat_map(|a| [&a.client, &a.cluster, &a.hb_back, &a.hb_front]).flat_map(socks);
             theirs.any(|sock| !sock.ip().is_unspecified() && ours.contains(&sock))
         };
-        for other in map.osds().filter(|other| *other != osd && map.is_up(*other)).filter(listened_there) {
+        // A message can be late: then an OSD that has come up since may be the successor.
+        let was_up =
+            |other: &OsdId| map.is_up(*other) && !(1..u64::from(map.up_from(*other))).contains(&m.paxos.version);
+        for other in map.osds().filter(|other| *other != osd).filter(was_up).filter(listened_there) {
             if self.can_mark_down(other) {
                 let place = location(&map, other);
                 self.pending.clog(ClogLevel::Info, format!("osd.{other} failed ({place}) (osd.{osd} has its port)"));

@@ -75,6 +75,7 @@ pub fn setup(options: &[(&str, &str)]) -> Setup {
         listening: Listening { public: addr(3300, 0), mgr: addr(6800, 77), ..Listening::default() },
         options: own.iter().chain(options).map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
         hostname: "vm".to_owned(),
+        pid: 1,
         ..Setup::default()
     }
 }

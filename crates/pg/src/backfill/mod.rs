@@ -327,7 +327,7 @@ impl Primary {
             query_epoch: pg.last_peering_reset,
             pgid: pg.id,
             last_backfill: info.last_backfill.clone(),
-            stats: info.stats.clone(),
+            stats: if finish { &pg.info.stats } else { &info.stats }.clone(),
         };
         env.send_osd(osd, m);
     }

@@ -253,6 +253,9 @@ impl Primary {
     /// `should_send_op`, `generate_subop`).
     fn send_repop(&self, pg: &PgCopy, env: &mut Env, osd: OsdId, tid: u64, version: EVersion, sent: &Sent) {
         let target = self.peers.info.get(&osd).filter(|i| i.is_incomplete());
+        let mut pg_stats = target.map_or(&pg.info.stats, |i| &i.stats).clone();
+        // If it is resent, they count later writes too, which may never arrive.
+        pg_stats.stats_invalid |= version != pg.info.last_update;
         let m = MOSDRepOp {
             map_epoch: pg.map.epoch,
             min_epoch: pg.last_peering_reset,
@@ -262,7 +265,7 @@ impl Primary {
             acks_wanted: osd_flag::ONDISK as u8,
             version,
             log_entries: sent.entries.clone(),
-            pg_stats: target.map_or(&pg.info.stats, |i| &i.stats).clone(),
+            pg_stats,
             pg_trim_to: self.trim_to,
             from: PgShard::from(pg.whoami),
             min_last_complete_ondisk: pg.last_update_ondisk,

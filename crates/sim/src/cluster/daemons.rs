@@ -36,6 +36,7 @@ pub fn mon_maker(
             is_founder: !wiped.get(),
             options: options.clone(),
             hostname: "sim".to_owned(),
+            pid: 1,
             keyring: keyring.clone(),
             entropy: entropy(seed.wrapping_add(incarnation.into())),
             ..mon::Setup::default()
@@ -64,6 +65,7 @@ pub fn osd_maker(n: usize, fsid: Uuid, osd_fsid: Uuid, mons: Vec<MonAddr>, plan:
             listening: listening.clone(),
             mons: mons.clone(),
             hostname: format!("sim{n}"),
+            pid: 1,
             options: options.clone(),
             metadata: metadata.clone(),
             seed: seed.wrapping_add(incarnation.into()),

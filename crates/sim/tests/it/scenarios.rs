@@ -56,6 +56,28 @@ fn an_osd_with_an_empty_disk_does_not_stand_in_for_one_that_has_the_newest_write
 }
 
 #[test]
+fn operations_wait_for_a_primary_that_is_still_deleting_its_earlier_copy() {
+    let mut plan = Plan { osds: 4, ..Plan::default() };
+    // It recovers by the log and stays the primary, so no `pg_temp` makes clients send their operations again.
+    let many = ["osd_min_pg_log_entries", "osd_max_pg_log_entries", "osd_force_auth_primary_missing_objects"];
+    let options = many.map(|name| (name, "9999")).into_iter();
+    let options = options.chain([("osd_target_transaction_size", "1"), ("osd_delete_sleep", "60")]);
+    plan.options.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut c = Cluster::new(2, &plan);
+    c.wait_up(4);
+    c.create_pool(8);
+    c.more_writes(20);
+    c.load(false);
+    c.command(&json!({"prefix": "osd out", "ids": ["0"]}));
+    c.wait_clean();
+    c.command(&json!({"prefix": "osd in", "ids": ["0"]}));
+    c.run(3);
+    c.load(true);
+    c.run(70);
+    c.settle();
+}
+
+#[test]
 fn a_power_cut_of_everything_loses_nothing_that_was_acknowledged() {
     for raw_disks in [false, true] {
         let mut c = cluster_as(3, &Plan { raw_disks, ..Plan::default() });

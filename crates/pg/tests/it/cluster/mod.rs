@@ -392,6 +392,7 @@ impl Cluster {
                     }
                 }
                 PgOutput::DiskFails { why } => self.log.push(format!("osd.{osd} leaves: {why}")),
+                PgOutput::Recall { .. } => self.log.push(format!("osd.{osd} has the client send again")),
                 PgOutput::ShareMap { has, .. } => self.outdated.push(has),
                 PgOutput::Submit { token, txn } => {
                     for op in &txn.ops {
