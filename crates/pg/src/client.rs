@@ -529,8 +529,9 @@ impl Primary {
                 op.copied = None;
                 pg.let_writes_follow(&mut op);
                 let resends = pg.waiting.take_resends(&op);
+                let version = ws.log.last().map_or(pg.info.last_update, |entry| entry.version);
                 self.submit_write(pg, env, Some(op), reqid, *ws);
-                resends.into_iter().for_each(|op| self.answer_with_original(pg, env, op));
+                resends.into_iter().for_each(|op| self.answer_with_original(pg, env, op, version));
             }
             Executed::Blocked(Blocked::Missing(soid)) => self.wait_for_object(pg, env, op, soid),
             Executed::Blocked(Blocked::Full) => self.wait_for_room(pg, env, op),
@@ -647,15 +648,16 @@ impl Primary {
     /// Resent ops are answered together with the original write, before the next write is.
     pub(crate) fn answer_repetitions(&mut self, pg: &mut PgCopy, env: &mut Env, version: EVersion) {
         while let Some(entry) = pg.waiting.for_commit.first_entry().filter(|e| *e.key() <= version) {
-            entry.remove().into_iter().for_each(|op| self.answer_with_original(pg, env, op));
+            let (version, ops) = entry.remove_entry();
+            ops.into_iter().for_each(|op| self.answer_with_original(pg, env, op, version));
         }
     }
 
     /// The op repeats a write of this interval. Like that write, it needs no lease to be answered.
-    fn answer_with_original(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp) {
+    fn answer_with_original(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, version: EVersion) {
         let Some(op) = pg.screen(env, op) else { return };
         match pg.log.request(&op.reqid) {
-            Some(recorded) => pg.answer_again(env, op, recorded),
+            Some(recorded) => pg.answer_again(env, op, Recorded { version, ..recorded }),
             None => self.admit(pg, env, op),
         }
     }

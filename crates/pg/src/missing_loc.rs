@@ -154,6 +154,12 @@ impl MissingLoc {
         self.objects.iter().map(|(soid, object)| (soid, &object.item))
     }
 
+    /// The clones of a head that are needed.
+    pub fn clones_of<'a>(&'a self, head: &'a HObject) -> impl Iterator<Item = (&'a HObject, &'a MissingItem)> {
+        let before = self.objects.range(head.with_snap(0)..head.clone());
+        before.filter(|(soid, _)| soid.is_same_family(head)).map(|(soid, object)| (soid, &object.item))
+    }
+
     pub fn locations(&self, soid: &HObject) -> impl Iterator<Item = OsdId> {
         self.objects.get(soid).into_iter().flat_map(|object| &object.locations).copied()
     }

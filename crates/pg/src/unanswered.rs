@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 
 use os::Transaction;
-use types::{EVersion, HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version};
+use types::{
+    EVersion, HObject, LogEntry, LogOp, MissingItem, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version,
+};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -33,9 +35,10 @@ fn period(env: &Env) -> usize {
 impl Primary {
     /// A request is in the log. All members have its entry, but its data may be on a single disk: then it waits.
     pub(crate) fn answer_when_recovered(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, recorded: Recorded) {
-        let Some(soid) = self.unrecovered_part(pg, env, &op.head()) else {
-            // If it waited for the commit of a renewal, later requests would pass it.
-            let version = self.unanswered.requests.remove(&op.reqid).map_or(recorded.version, |(_, first)| first);
+        // Not that of a renewal: later requests would pass it while it waits for that to commit.
+        let version = self.unanswered.requests.get(&op.reqid).map_or(recorded.version, |(_, first)| *first);
+        let Some(soid) = self.unrecovered_part(pg, &op.head(), version) else {
+            self.unanswered.requests.remove(&op.reqid);
             return pg.answer_again(env, op, Recorded { version, ..recorded });
         };
         let Unanswered { requests, renew_at } = &mut self.unanswered;
@@ -49,16 +52,13 @@ impl Primary {
         self.wait_for_object(pg, env, op, soid);
     }
 
-    /// What a member lacks of the last writes to an object: its head, or the newest clone, which one of them may have made.
-    fn unrecovered_part(&self, pg: &PgCopy, env: &Env, head: &HObject) -> Option<HObject> {
-        if self.is_unrecovered(pg, head) {
-            return Some(head.clone());
-        }
-        self.missing_loc.all().next()?;
-        let newest = pg.family(env, head).clones.last().map(|snap| head.with_snap(*snap));
-        let newest = newest.filter(|clone| !self.missing_loc.is_unfound(clone));
+    /// What a member lacks of a write to an object: its head, or the clone that it has made.
+    fn unrecovered_part(&self, pg: &PgCopy, head: &HObject, write: EVersion) -> Option<HObject> {
+        let is_its_own = |(_, item): &(&HObject, &MissingItem)| item.need.version + 1 == write.version;
+        let own = self.missing_loc.clones_of(head).find(is_its_own).map(|(clone, _)| clone);
         // It must not pass earlier ones that wait for a clone.
-        pg.waiting.clone_awaited(head).cloned().into_iter().chain(newest).find(|clone| self.is_unrecovered(pg, clone))
+        let clones = [pg.waiting.clone_awaited(head), own.filter(|clone| !self.missing_loc.is_unfound(clone))];
+        [head].into_iter().chain(clones.into_iter().flatten()).find(|soid| self.is_unrecovered(pg, soid)).cloned()
     }
 
     fn is_unrecovered(&self, pg: &PgCopy, soid: &HObject) -> bool {

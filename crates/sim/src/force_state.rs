@@ -118,6 +118,8 @@ fn incomplete(c: &mut Cluster, acting: &[usize]) {
     c.run(5);
     c.wipe_osd(others[0]);
     c.start_osd(others[0]);
+    // Otherwise the PG would be down.
+    others[1..].iter().for_each(|osd| c.order(&json!({"prefix": "osd lost", "id": osd, "yes_i_really_mean_it": true})));
     c.run(15);
 }
 

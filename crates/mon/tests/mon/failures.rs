@@ -76,7 +76,7 @@ fn a_late_boot_does_not_end_the_osd_that_has_got_its_port_since() {
     let (mut c, _) = cluster(4, &[]);
     let conn = c.connect(EntityName::osd(0), "osd.0", addr(7014, 10));
     let mut m: MOSDBoot = c.boot_message(0);
-    (m.cluster_addrs, m.paxos.version) = (addr(7030, 10).into(), field(&mut c, 3, "up_from") - 1);
+    (m.cluster_addrs, m.paxos.version) = (addr(7030, 10).into(), field(&mut c, 3, "up_from") as u64 - 1);
     c.send(conn, m);
     c.pass(1);
     assert!(up(&mut c, 3));
