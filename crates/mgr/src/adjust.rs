@@ -90,7 +90,8 @@ pub fn steps(pgs: &PgMap, map: &OsdMap, limits: Limits) -> Vec<Step> {
     steps
 }
 
-/// Returns whether `pgp_num` has to wait: a merge starts or is under way, or data would move that is still to be split, and then move again.
+/// Returns whether `pgp_num` has to wait: a merge starts or is under way, or data would move that is still to be split, and
+/// then move again.
 fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Limits, steps: &mut Vec<Step>) -> bool {
     if p.pg_num_target > p.pg_num {
         let has_peered = |s: &types::PgStat| s.state & (pg_state::ACTIVE | pg_state::PEERED) != 0;

@@ -131,7 +131,9 @@ impl Primary {
             env.out.push(PgOutput::PgTempDone);
             self.blocked_by.clear();
             // Their infos say what they would have after following a log that may no longer be the authoritative one.
-            self.peers.missing.keys().copied().collect::<Vec<_>>().into_iter().for_each(|osd| self.forget_peer(osd));
+            for osd in std::mem::take(&mut self.peers.missing).into_keys() {
+                self.forget_peer(osd);
+            }
             self.enter(pg, env, Phase::Reset);
         } else if self.is_active() {
             self.active_advance(pg, env, pool_before);
