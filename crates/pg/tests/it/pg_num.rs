@@ -67,8 +67,8 @@ fn a_split_shares_out_objects_log_and_counts_by_the_hash() {
     assert_eq!((sum(parent) + sum(&child), child.info().history.epoch_created), (11, c.map().epoch));
 }
 
-#[test]
-fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
+/// A PG has moved away from this OSD, which pauses for a minute after each object that it deletes.
+fn deleting_slowly() -> (Cluster, OsdId) {
     let mut c = Cluster::new(2, 1, 1);
     c.settle();
     let from = c.primary();
@@ -80,6 +80,12 @@ fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
     c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, vec![1 - from])));
     c.settle();
     assert!(c.pg(from).is_some_and(Pg::is_deleting), "it has moved away");
+    (c, from)
+}
+
+#[test]
+fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
+    let (mut c, from) = deleting_slowly();
     let child = split(&mut c, from);
     assert!(child.is_deleting());
     c.settle();
@@ -91,18 +97,9 @@ fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
 
 #[test]
 fn a_deletion_makes_no_more_pauses_when_the_pg_returns() {
-    let mut c = Cluster::new(2, 1, 1);
+    let (mut c, from) = deleting_slowly();
+    c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, vec![from])));
     c.settle();
-    let from = c.primary();
-    for n in 0..6 {
-        c.send_op(from, &format!("o{n}"), put("x"));
-        c.settle();
-    }
-    (c.cfg.delete_sleep, c.cfg.target_transaction_size) = (Duration::from_secs(60), 1);
-    for to in [1 - from, from] {
-        c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, vec![to])));
-        c.settle();
-    }
     assert!(c.pg(from).is_some_and(Pg::is_deleting));
     c.tick(Duration::from_secs(60));
     c.settle();
