@@ -591,7 +591,7 @@ impl Committer {
                 next_check = now + 100 * now.elapsed();
             }
             if let Layout::Raw(segments) = &self.shared.devices.layout {
-                segments.check_sizes().map_err(|why| self.fail("a device has shrunk", why))?;
+                segments.check_sizes().map_err(|e| self.fail("a device cannot be used", e))?;
             }
             if self.checkpoint()? {
                 continue;

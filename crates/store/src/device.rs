@@ -103,6 +103,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
+    /// Fails if it is a disk that has become smaller since it was opened.
+    fn check_size(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// The space that it occupies: less than its length if it is sparse.
     fn allocated(&self) -> u64 {
         self.len()
@@ -382,14 +386,19 @@ impl FileDevice {
     }
 
     fn guarded(&self, off: u64, len: usize, is_direct: bool, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        match self.disk {
-            Some(disk::Kind::Block) => self.guard.write(off, len, is_direct, write).map_err(|e| {
-                // Linux says that there is no space left.
-                let end = off + len as u64;
-                if disk::len(&self.file).is_ok_and(|now| now < end) { self.ends_early(end) } else { e }
-            }),
+        let written = match self.disk {
+            Some(disk::Kind::Block) => self.guard.write(off, len, is_direct, write),
             _ => write(),
+        };
+        written.map_err(|e| self.with_disk_name(e))
+    }
+
+    /// Says which of a store's disks has failed, and whether it has shrunk: Linux reports that as ENOSPC or EIO.
+    fn with_disk_name(&self, e: io::Error) -> io::Error {
+        if self.disk.is_none() {
+            return e;
         }
+        self.check_size().err().unwrap_or_else(|| io::Error::new(e.kind(), format!("{}: {e}", self.name)))
     }
 
     /// Writes with direct I/O; `false` if the file system refuses.
@@ -514,11 +523,21 @@ impl BlockDevice for FileDevice {
         if *failed {
             return Err(io::Error::other(format!("{}: an earlier sync failed", self.name)));
         }
-        self.file.sync_data().inspect_err(|_| *failed = true)
+        self.file.sync_data().inspect_err(|_| *failed = true).map_err(|e| self.with_disk_name(e))
     }
 
     fn len(&self) -> u64 {
         self.len.load(Ordering::Relaxed)
+    }
+
+    fn check_size(&self) -> io::Result<()> {
+        let (name, was) = (&self.name, self.len());
+        match self.disk.and_then(|_| disk::len(&self.file).ok()) {
+            Some(size) if size < was => {
+                Err(io::Error::other(format!("{name} has shrunk from {was} to {size} bytes: give it its size back")))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn allocated(&self) -> u64 {
@@ -701,6 +720,19 @@ mod tests {
         device.write_parts_at(100, &parts).unwrap();
         assert_eq!(device.len(), 20_100);
         assert_eq!(std::fs::read(&path).unwrap()[100..], data[..]);
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_failed_write_names_its_disk_and_says_if_that_has_shrunk() {
+        let path = std::env::temp_dir().join(format!("spirula-failing-{}", std::process::id()));
+        let file = File::create(&path).unwrap();
+        file.set_len(8192).unwrap();
+        let device = FileDevice::open_disk(&path, Access::Read).unwrap();
+        let error = || device.write_at(0, b"data").unwrap_err().to_string();
+        assert!(error().starts_with(&format!("{}: Bad file descriptor", path.display())), "{}", error());
+        file.set_len(4096).unwrap();
+        assert!(error().starts_with(&format!("{} has shrunk from 8192 to 4096 bytes", path.display())), "{}", error());
         std::fs::remove_file(path).unwrap();
     }
 

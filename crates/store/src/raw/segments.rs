@@ -22,7 +22,7 @@ use crate::device::BlockDevice;
 use crate::onode::BLOCK;
 use crate::raw::discard::Discards;
 use crate::raw::label::{KvSpace, Label, PLACES, Piece, Role};
-use crate::raw::{disk, label, space::SharedAllocator};
+use crate::raw::{label, space::SharedAllocator};
 
 /// How much is written at once when a segment is filled with zeros.
 const ZEROS: usize = 1 << 20;
@@ -213,14 +213,8 @@ impl Segments {
 
     /// Checks that no device has shrunk since the store was opened. Otherwise that would show only as damage, and perhaps
     /// much later.
-    pub fn check_sizes(&self) -> Result<(), String> {
-        for (role, device) in self.devices() {
-            let (was, size) = (device.len(), device.file().and_then(|file| disk::len(file).ok()));
-            if let Some(size) = size.filter(|size| *size < was) {
-                return Err(format!("`{}` has {size} bytes instead of {was}: give it its size back", role.link()));
-            }
-        }
-        Ok(())
+    pub fn check_sizes(&self) -> io::Result<()> {
+        self.devices().try_for_each(|(_, device)| device.check_size())
     }
 
     /// That of the main device.

@@ -185,7 +185,7 @@ fn a_store_ends_when_a_device_shrinks_under_it() {
     let _store = Store::open(&lab.store("osd.1"), options(), move |event| drop(report.send(event))).unwrap();
     lab.device("osd.1.disk", 90 * MIB);
     let event = format!("{:?}", events.recv_timeout(std::time::Duration::from_secs(20)));
-    assert!(event.contains("a device has shrunk: `block` has 94371840 bytes instead of 104857600"), "{event}");
+    assert!(event.contains("osd.1.disk has shrunk from 104857600 to 94371840 bytes"), "{event}");
 }
 
 #[test]
