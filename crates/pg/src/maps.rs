@@ -38,6 +38,8 @@ impl Pg {
         // A new OSD that gets the number of a removed one must not pass for a survivor of its intervals.
         self.pg.dirty.big |= self.pg.past.remove_members(|osd| !env.map.exists(osd));
         let mut children = self.split_off(env, &last);
+        // After the split, since the children have members of their own.
+        self.pg.note_skipped_maps(&last);
         self.finish(env);
         self.wait_for_split(&mut children);
         children
@@ -171,9 +173,6 @@ impl PgCopy {
         let (epoch, pgid) = (self.map.epoch, self.id.pgid);
         let was = std::mem::replace(&mut self.ua, next);
         note_past_interval(&mut self.past, &was, &self.info.history, last, epoch, pgid);
-        if last.epoch + 1 < epoch {
-            note_skipped_maps(&mut self.past, &self.ua, &self.map);
-        }
         let h = &mut self.info.history;
         h.same_interval_since = epoch;
         let pg_num = |map: &OsdMap| map.pool(pgid.pool).map_or(0, |p| p.pg_num);
@@ -190,6 +189,13 @@ impl PgCopy {
         self.dirty.big = true;
         self.flush = (self.last_submitted > self.last_committed).then_some(self.last_submitted);
         self.note_mapping(epoch);
+    }
+
+    /// Records who may have served since `last`, if maps were skipped and a new interval has begun.
+    pub(crate) fn note_skipped_maps(&mut self, last: &OsdMap) {
+        if last.epoch + 1 < self.map.epoch && self.info.history.same_interval_since == self.map.epoch {
+            note_skipped_maps(&mut self.past, &self.ua, &self.map);
+        }
     }
 
     /// Updates the mapping in the statistics, which changed in `epoch`.

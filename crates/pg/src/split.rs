@@ -43,7 +43,7 @@ impl Pg {
         let mut children = Vec::with_capacity(ids.len());
         for (pgid, sum) in ids.into_iter().zip(&mut sums) {
             let id = SpgId { pgid, ..self.pg.id };
-            children.push(self.split_one(env, id, pgid.split_bits(pg_num), sum));
+            children.push(self.split_one(env, last, id, pgid.split_bits(pg_num), sum));
         }
         approximate(&mut self.pg.info, sums.next().unwrap_or_default());
         self.pg.info.last_complete = self.pg.complete_to();
@@ -53,11 +53,12 @@ impl Pg {
         children
     }
 
-    fn split_one(&mut self, env: &mut Env, id: SpgId, bits: u32, sum: ObjectStatSum) -> Self {
+    fn split_one(&mut self, env: &mut Env, last: &OsdMap, id: SpgId, bits: u32, sum: ObjectStatSum) -> Self {
         let mut child = Self::with_role(self.pg.split_one(env, id, bits, sum));
         if self.is_deleting() {
             child.start_delete(env);
         } else {
+            child.pg.note_skipped_maps(last);
             child.pg.write_metadata();
         }
         self.pg.txn.append(std::mem::take(&mut child.pg.txn));
