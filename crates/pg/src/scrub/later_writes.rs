@@ -37,6 +37,15 @@ impl LaterWrites {
             self.clones.entry(entry.soid.head()).or_default().push((entry.soid.clone(), entry.version));
             self.follow(&entry.soid, entry.version);
         }
+        if entry.is_delete()
+            && entry.soid.is_snap()
+            && let Some(clones) = self.clones.get_mut(&entry.soid.head())
+            && let Some(at) = clones.iter().position(|(clone, _)| *clone == entry.soid)
+        {
+            // Otherwise each snapshot would take more memory until the next scrub.
+            clones.remove(at);
+            self.forget(&entry.soid);
+        }
         if let Some((_, last)) = self.objects.get_mut(&entry.soid).filter(|_| !entry.is_error()) {
             *last = Logged::of(entry);
         }
@@ -49,5 +58,21 @@ impl LaterWrites {
             last @ (Logged::Write(version) | Logged::Delete(version)) => (last, version),
             Logged::Nothing => (Logged::Nothing, scrubbed.min(log.tail)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clone_that_was_made_and_trimmed_since_the_scrub_is_forgotten() {
+        let (mut writes, head) = (LaterWrites::default(), HObject::default().head());
+        writes.follow(&head, EVersion::ZERO);
+        for (op, snap) in [(LogOp::Clone, 1), (LogOp::Clone, 2), (LogOp::Delete, 1)] {
+            writes.note(&LogEntry { op, soid: head.with_snap(snap), ..LogEntry::default() });
+        }
+        assert_eq!(writes.take_clones(&head), [(head.with_snap(2), EVersion::ZERO)]);
+        assert_eq!(writes.objects.into_keys().collect::<Vec<_>>(), [head.with_snap(2), head]);
     }
 }
