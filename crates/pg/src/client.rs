@@ -459,7 +459,7 @@ impl Primary {
         }
         // Ceph: `objects_blocked_on_degraded_snap`.
         if op.access.write_ordered()
-            && let Some(clone) = pg.waiting.clone_awaited(&head).cloned()
+            && let Some(clone) = pg.waiting.clone_awaited(&head, |earlier| earlier.access.write_ordered()).cloned()
         {
             return self.wait_for_object(pg, env, op, clone);
         }

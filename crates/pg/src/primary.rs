@@ -216,6 +216,7 @@ impl Primary {
         gone.into_iter().for_each(|osd| self.forget_peer(osd));
         self.peers.purged.retain(|o| map.is_up(*o));
         self.missing_loc.remove_source(|o| !map.is_up(o));
+        self.stop_awaiting_unfound_clones(pg);
         for (soid, ..) in self.recovery.pulls().filter(|(_, from, _)| !map.is_up(*from)) {
             pg.drop_temp_object(soid);
         }

@@ -626,6 +626,9 @@ impl Primary {
         }
         self.repair_stalled(pg, env, soid);
         self.wake_salvage(env.now);
+        if pg.is_awaited(soid) {
+            self.stop_awaiting_unfound_clones(pg);
+        }
         if soid.is_snap() && pg.is_awaited(&soid.head()) {
             self.start_if_possible(pg, env, &soid.head());
         }

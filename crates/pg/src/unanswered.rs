@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use os::Transaction;
+use sorted::SortedSet;
 use types::{
     EVersion, HObject, LogEntry, LogOp, MissingItem, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version,
 };
@@ -30,6 +31,10 @@ pub(crate) struct Unanswered {
 /// displace each other.
 fn period(env: &Env) -> usize {
     (env.cfg.pg_log_dups_tracked / 4).max(1)
+}
+
+fn is_logged(pg: &PgCopy, op: &ClientOp) -> bool {
+    op.access.write && pg.log.request(&op.reqid).is_some()
 }
 
 impl Primary {
@@ -57,8 +62,18 @@ impl Primary {
         let is_its_own = |(_, item): &(&HObject, &MissingItem)| item.need.version + 1 == write.version;
         let own = self.missing_loc.clones_of(head).find(is_its_own).map(|(clone, _)| clone);
         // It must not pass earlier ones that wait for a clone.
-        let clones = [pg.waiting.clone_awaited(head), own.filter(|clone| !self.missing_loc.is_unfound(clone))];
-        [head].into_iter().chain(clones.into_iter().flatten()).find(|soid| self.is_unrecovered(pg, soid)).cloned()
+        let earlier = pg.waiting.clone_awaited(head, |op| is_logged(pg, op));
+        let clones = earlier.into_iter().chain(own).filter(|clone| !self.missing_loc.is_unfound(clone));
+        [head].into_iter().chain(clones).find(|soid| self.is_unrecovered(pg, soid)).cloned()
+    }
+
+    /// Ends the wait for clones that have become unfound. It would hold up all writes to their heads, which are intact.
+    pub(crate) fn stop_awaiting_unfound_clones(&self, pg: &mut PgCopy) {
+        let unfound =
+            pg.waiting.for_object.iter().filter(|(soid, _)| soid.is_snap() && self.missing_loc.is_unfound(soid));
+        let awaited = unfound.filter(|(_, ops)| ops.iter().any(|op| is_logged(pg, op)));
+        let clones: SortedSet<HObject> = awaited.map(|(clone, _)| clone.clone()).collect();
+        clones.iter().for_each(|clone| pg.requeue_for_object(clone));
     }
 
     fn is_unrecovered(&self, pg: &PgCopy, soid: &HObject) -> bool {

@@ -107,11 +107,10 @@ impl Waiting {
         self.for_lock.entry(head).or_default().push(op);
     }
 
-    /// The clone that an earlier write to this head (a rollback) waits for.
-    pub fn clone_awaited(&self, head: &HObject) -> Option<&HObject> {
+    /// A clone of this head that such an op waits for.
+    pub fn clone_awaited(&self, head: &HObject, by: impl Fn(&ClientOp) -> bool) -> Option<&HObject> {
         let mut clones = self.for_object.iter().filter(|(soid, _)| !soid.is_head() && soid.head() == *head);
-        let by_write = |ops: &OpQueue| ops.iter().any(|op| op.access.write_ordered());
-        clones.find(|(_, ops)| by_write(ops)).map(|(soid, _)| soid)
+        clones.find(|(_, ops)| ops.iter().any(&by)).map(|(soid, _)| soid)
     }
 
     /// All of them but those that wait for a map or a commit.
