@@ -14,6 +14,7 @@
 use std::ops::Range;
 
 use crate::bitmap::Bitmap;
+use crate::longest_runs::LongestRuns;
 
 /// A block's number on the device. 0 stands for a hole.
 pub type Phys = u64;
@@ -36,6 +37,7 @@ const APART: u64 = 256;
 #[derive(Debug)]
 pub struct Allocator {
     used: Bitmap,
+    longest_runs: LongestRuns,
     blocks: u64,
     /// Used blocks that hold no object data, but a raw device's log and metadata.
     reserved: u64,
@@ -75,6 +77,7 @@ impl Allocator {
         let blocks = blocks.min(BLOCKS_MAX);
         let allocator = Self {
             used,
+            longest_runs: LongestRuns::default(),
             blocks,
             reserved: 0,
             promised: 0,
@@ -127,7 +130,7 @@ impl Allocator {
     }
 
     pub fn mem_bytes(&self) -> usize {
-        self.used.mem_bytes() + self.holes.mem_bytes()
+        self.used.mem_bytes() + self.holes.mem_bytes() + self.longest_runs.mem_bytes()
     }
 
     /// Marks a block as in use; `false` if it already is, or does not exist, or all free blocks are promised.
@@ -211,7 +214,9 @@ impl Allocator {
     /// Allocates `n` contiguous blocks, the last ones there are before `end`: data is put as far to the front as possible.
     /// The error is that of [`Bitmap::last_absent_run`].
     pub fn alloc_run(&mut self, end: Phys, n: u64) -> Result<Run, Phys> {
-        let start = self.used.last_absent_run(end, n)?;
+        let end = self.longest_runs.skip(end, n);
+        let found = self.used.last_absent_run(end, n);
+        let start = found.inspect_err(|_| self.longest_runs.measure(&self.used, end.saturating_sub(1)))?;
         self.used.change(start..start + n, true);
         self.mark_written(start + n);
         Ok((start, n))
@@ -252,6 +257,7 @@ impl Allocator {
         self.spare_min = self.spare_min.min(self.spare());
         let freed = self.used.change(start..start + count, false);
         debug_assert_eq!(freed, count, "blocks from {start} on are freed twice");
+        self.longest_runs.note_freed(&self.used, (start, count));
         // Data that was overwritten bit by bit comes free in small pieces. The last one completes a stretch.
         let end = (start + count).min(self.cursor);
         for stretch in (start / STRETCH..end.div_ceil(STRETCH)).filter(|n| self.used.is_word_empty(*n)) {
@@ -308,6 +314,7 @@ impl Allocator {
     /// Frees what [`Self::take_spare`] returned. Unlike other freed blocks, it is not worth going back for.
     pub fn give_back_spare(&mut self, run: Range<Phys>, is_hole: bool) {
         self.reserved -= self.used.change(run.clone(), false);
+        self.longest_runs.note_freed(&self.used, (run.start, run.end - run.start));
         if is_hole {
             self.mark_hole(run);
         }

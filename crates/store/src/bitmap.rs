@@ -265,6 +265,21 @@ impl Bitmap {
         Ok(free_end - n)
     }
 
+    /// The greatest number of contiguous blocks within a page that it does not contain.
+    pub fn longest_absent_run(&self, page: usize) -> u32 {
+        let (page, mut longest, mut at_end) = (self.page(page), 0, 0);
+        for word in (0..WORDS).map(|n| page.word(n)) {
+            longest = longest.max(at_end + word.trailing_zeros());
+            at_end = if word == 0 { at_end + 64 } else { word.leading_zeros() };
+            if word.count_zeros() > longest {
+                // Each step shortens all runs by one.
+                let steps = std::iter::successors(Some(!word), |absent| Some(absent & absent << 1));
+                longest = longest.max(steps.take_while(|absent| *absent != 0).count() as u32);
+            }
+        }
+        longest
+    }
+
     /// The highest block that it contains.
     pub fn last(&self) -> Option<u64> {
         let (n, page) = self.pages.iter().enumerate().rfind(|(_, page)| page.used > 0)?;
@@ -440,6 +455,21 @@ mod tests {
         }
         (PAGE..3 * PAGE).for_each(|block| _ = set.insert(block));
         assert_eq!(set.last_absent_run(3 * PAGE + 5, 6), Ok(PAGE - 6));
+    }
+
+    #[test]
+    fn the_longest_absent_run_is_the_one_that_a_plain_search_finds() {
+        let mut below = random();
+        for longest in [1, 3, 20, 63, 64, 65, 300, PAGE] {
+            let mut set = Bitmap::default();
+            set.change(0..2 * PAGE, true);
+            for _ in 0..20 {
+                let first = below(2 * PAGE);
+                set.change(first..first + below(longest), false);
+            }
+            let plain: Vec<bool> = (PAGE..2 * PAGE).map(|block| set.contains(block)).collect();
+            assert_eq!(plain.split(|used| *used).map(|run| run.len() as u32).max(), Some(set.longest_absent_run(1)));
+        }
     }
 
     #[test]

@@ -40,6 +40,7 @@ mod holes;
 mod key;
 mod key_filter;
 mod kv;
+mod longest_runs;
 mod onode;
 mod overlay;
 mod owners;

@@ -123,6 +123,21 @@ mod tests {
     }
 
     #[test]
+    fn a_fragmented_device_is_searched_only_once() {
+        let pages = 40;
+        let space = with_free(pages * PAGE, (1..pages * PAGE).step_by(1000));
+        let steps = || {
+            let mut steps = 0;
+            assert_eq!(space.take_with(16, || steps += 1).unwrap().len(), 16);
+            steps
+        };
+        let (first, second) = (steps(), steps());
+        assert!(first < 2 * pages && second < pages, "{first}, then {second}");
+        space.lock().free((5 * PAGE, 16));
+        assert_eq!(space.take(16).iter().flatten().map(run).collect::<Vec<_>>(), [(5 * PAGE, 16)]);
+    }
+
+    #[test]
     fn others_cannot_take_the_blocks_that_a_search_needs() {
         let space = with_free(1000, (1..1000).step_by(2));
         let runs = space.take_with(4, || {
