@@ -10,35 +10,33 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use anyhow::Context as _;
-use foldhash::HashMap;
 use msgr::LinkError;
 use node::{Input, Node, Now};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
 use store::ReadRequest;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use types::{UTime, error_chain};
 
-use crate::admin::{self, AdminHandle, AdminQueue, AdminRequest, SocketFile};
 use crate::allocator;
 use crate::describe;
 use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
 use crate::files::FileWatch;
 use crate::group_commit::GroupCommit;
 use crate::load::{CpuWatch, machine_load};
-use crate::log::{self, NodeLog};
+use crate::log::NodeLog;
 use crate::net::Endpoints;
 use crate::run::RuntimeConfig;
 use crate::sockets::{Acceptor, Ready, SocketSet};
 use crate::wakeup::Wakeup;
 use crate::workers::Workers;
 
+mod control;
 mod links;
 mod reads;
 
+use control::Control;
 use links::make_addresses;
 use reads::ReadsEvent;
 
@@ -80,10 +78,7 @@ pub(crate) struct Driver<N, D> {
     cpu: CpuWatch,
     internal_tx: mpsc::UnboundedSender<Internal>,
     internal: mpsc::UnboundedReceiver<Internal>,
-    admin: AdminQueue,
-    admin_waiting: HashMap<u64, oneshot::Sender<String>>,
-    admin_next: u64,
-    terminate: Option<(Signal, Signal)>,
+    control: Control,
     /// The store has failed: nothing will be committed any more.
     store_failed: bool,
     started: Instant,
@@ -98,7 +93,6 @@ pub(crate) struct Driver<N, D> {
     wakeup: Wakeup,
     ids: Vec<u64>,
     links: Vec<LinkId>,
-    _socket_file: Option<SocketFile>,
 }
 
 impl<N: Node, D: Disk> Driver<N, D> {
@@ -113,22 +107,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         let ready = Arc::new(Ready::default());
         let (addresses, acceptors) = make_addresses(endpoints, &config, &ready)?;
         let (internal_tx, internal) = mpsc::unbounded_channel();
-        let admin = config.admin.take().unwrap_or_else(|| AdminHandle::new().1);
-        let socket_file = match config.admin_socket.take() {
-            Some(path) => {
-                let listener = admin::listen(&path)?;
-                tokio::spawn(admin::serve(listener, admin.handle.clone()));
-                Some(SocketFile(path))
-            }
-            None => None,
-        };
-        let terminate = if config.handle_signals {
-            log::reopen_on_hangup()?;
-            let term = signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?;
-            Some((term, signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?))
-        } else {
-            None
-        };
+        let control = Control::new(&mut config, &ready)?;
         let bulk = disk.bulk_reader();
         let workers = Workers::start(config.workers, config.limits, &bulk, SHUTDOWN_TIMEOUT)?;
         let mut shell = Shell::new(node, addresses, config.identity, config.limits);
@@ -150,10 +129,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             cpu: CpuWatch::new(),
             internal_tx,
             internal,
-            admin,
-            admin_waiting: HashMap::default(),
-            admin_next: 0,
-            terminate,
+            control,
             store_failed: false,
             started: Instant::now(),
             mono: Duration::ZERO,
@@ -164,7 +140,6 @@ impl<N: Node, D: Disk> Driver<N, D> {
             wakeup: Wakeup::default(),
             ids: Vec::new(),
             links: Vec::new(),
-            _socket_file: socket_file,
         })
     }
 
@@ -314,19 +289,6 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 self.take_internal(internal);
                 awake = true;
             }
-            while let Poll::Ready(Some(AdminRequest { command, reply })) = self.admin.requests.poll_recv(cx) {
-                self.admin_next += 1;
-                self.admin_waiting.insert(self.admin_next, reply);
-                self.shell.push(Input::Admin { id: self.admin_next, command });
-                awake = true;
-            }
-            if let Some((term, int)) = &mut self.terminate
-                && (matches!(term.poll_recv(cx), Poll::Ready(Some(())))
-                    || matches!(int.poll_recv(cx), Poll::Ready(Some(()))))
-            {
-                self.shell.push(Input::Shutdown);
-                awake = true;
-            }
             awake |= self.reads_event.poll(cx);
             awake |= self.wakeup.poll(cx).is_ready();
             if awake {
@@ -398,12 +360,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                     self.workers.serve(worker, link, socket.into_std(), lent);
                 }
             }
-            Effect::AdminReply { id, body } => {
-                if let Some(reply) = self.admin_waiting.remove(&id) {
-                    // The client may have disconnected.
-                    let _ = reply.send(body);
-                }
-            }
+            Effect::AdminReply { id, body } => self.control.reply(id, body),
             Effect::Log { level, text } => self.node_log.line(level, &text),
             Effect::Sent { via, peer, msg, .. } => {
                 if self.node_log.logs_message(|| describe::is_frequent(&msg)) {

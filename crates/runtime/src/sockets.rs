@@ -96,6 +96,11 @@ impl Notifier {
         Self { shared, waker }
     }
 
+    /// For polling something that should notify when it becomes ready.
+    pub fn context(&self) -> Context<'_> {
+        Context::from_waker(&self.waker)
+    }
+
     /// The socket was taken from the list: the next event adds it again.
     pub fn rearm(&self) {
         self.shared.queued.store(false, Ordering::Release);
@@ -138,7 +143,7 @@ impl Socket {
 
     /// Reads once. `Ok(None)`: there is no data, and the notifier reports when there is.
     pub fn read(&mut self, buf: &mut BytesMut) -> io::Result<Option<usize>> {
-        let mut cx = Context::from_waker(&self.notifier.waker);
+        let mut cx = self.notifier.context();
         let read = std::pin::pin!(self.stream.read_buf(buf));
         match read.poll(&mut cx) {
             Poll::Ready(n) => n.map(Some),
@@ -149,7 +154,7 @@ impl Socket {
     /// Writes as much as the socket accepts. `Ok(false)`: there is more to write, and the notifier reports when that is
     /// possible.
     pub fn write(&mut self, tx: &mut TxQueue) -> io::Result<bool> {
-        let mut cx = Context::from_waker(&self.notifier.waker);
+        let mut cx = self.notifier.context();
         while !tx.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let n = tx.slices(&mut slices);
@@ -281,7 +286,7 @@ impl Acceptor {
 
     /// Accepts a connection. `None`: there is none, and the notifier reports when there is.
     pub fn accept(&mut self) -> Option<io::Result<(TcpStream, std::net::SocketAddr)>> {
-        let mut cx = Context::from_waker(&self.notifier.waker);
+        let mut cx = self.notifier.context();
         match self.listener.poll_accept(&mut cx) {
             Poll::Ready(accepted) => Some(accepted),
             Poll::Pending => None,

@@ -12,6 +12,7 @@ use shell::{Address, LinkId, Sockets as _};
 use tokio::net::TcpStream;
 use types::EntityAddrVec;
 
+use super::control::CONTROL;
 use super::{Driver, Internal};
 use crate::disk::Disk;
 use crate::net::Endpoints;
@@ -31,6 +32,11 @@ impl<N: Node, D: Disk> Driver<N, D> {
         let mut ids = std::mem::take(&mut self.ids);
         self.sockets.ready.take(&mut ids);
         for id in ids.drain(..) {
+            if id == CONTROL {
+                self.control.take_inputs(|input| self.shell.push(input));
+                self.settle();
+                continue;
+            }
             if id & ACCEPTORS != 0 {
                 self.accept((id & !ACCEPTORS) as usize);
                 continue;

@@ -19,11 +19,15 @@ use types::{EntityAddrVec, EntityName};
 /// Handles an input.
 type Script = Box<dyn FnMut(Input, &mut Vec<Output>) + Send>;
 
-struct Scripted(Script, Arc<AtomicU64>);
+struct Scripted {
+    script: Script,
+    client_room: Arc<AtomicU64>,
+    is_busy: bool,
+}
 
 impl Node for Scripted {
     fn handle(&mut self, _: Now, _: &dyn ObjectRead, input: Input, out: &mut Vec<Output>) {
-        (self.0)(input, out);
+        (self.script)(input, out);
     }
 
     fn next_wakeup(&self) -> Option<Duration> {
@@ -36,7 +40,11 @@ impl Node for Scripted {
     }
 
     fn client_room(&self) -> u64 {
-        self.1.load(Ordering::Relaxed)
+        self.client_room.load(Ordering::Relaxed)
+    }
+
+    fn runnable(&self) -> bool {
+        self.is_busy
     }
 }
 
@@ -86,11 +94,14 @@ pub struct Start {
     pub workers: usize,
     /// The value of [`node::Node::client_room`].
     pub client_room: Arc<AtomicU64>,
+    /// The node always has more work of its own.
+    pub is_busy: bool,
 }
 
 impl Start {
     pub fn new(name: EntityName, endpoint: Endpoint) -> Self {
-        Self { name, endpoint, nonce: 1, admin_socket: None, workers: 0, client_room: Arc::new(u64::MAX.into()) }
+        let client_room = Arc::new(u64::MAX.into());
+        Self { name, endpoint, nonce: 1, admin_socket: None, workers: 0, client_room, is_busy: false }
     }
 
     /// As [`Self::run_on`], with a disk in memory.
@@ -132,7 +143,7 @@ impl Start {
             }
             input => script(input, out),
         });
-        let node = Scripted(script, self.client_room);
+        let node = Scripted { script, client_room: self.client_room, is_busy: self.is_busy };
         let config = RuntimeConfig {
             admin: Some(queue),
             admin_socket: self.admin_socket,

@@ -272,3 +272,19 @@ fn the_admin_socket_answers_with_a_length_and_a_body() {
     node.stop();
     assert!(!path.exists(), "removed at the end");
 }
+
+#[test]
+fn a_node_that_is_never_idle_still_gets_admin_commands() {
+    let node = Start { is_busy: true, ..Start::new(EntityName::osd(1), Endpoint::Public) }.run(|report| {
+        move |input, _| {
+            if let Input::Admin { .. } = input {
+                report.send("asked".into()).unwrap();
+            }
+        }
+    });
+    for _ in 0..3 {
+        node.admin.poke();
+        node.until("asked");
+    }
+    assert_eq!(node.stop(), 7);
+}
