@@ -626,7 +626,7 @@ impl Primary {
         }
         self.repair_stalled(pg, env, soid);
         self.wake_salvage(env.now);
-        if pg.is_awaited(soid) {
+        if soid.is_snap() && self.missing_loc.is_unfound(soid) && pg.is_awaited(soid) {
             self.stop_awaiting_unfound_clones(pg);
         }
         if soid.is_snap() && pg.is_awaited(&soid.head()) {
