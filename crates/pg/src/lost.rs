@@ -102,8 +102,8 @@ impl Primary {
 
     fn give_up_object(&mut self, pg: &mut PgCopy, env: &mut Env, soid: HObject, how: Lost) {
         let Some(item) = self.missing_loc.needs(&soid).cloned() else { return };
-        let holders = self.newest_held(pg, &soid);
-        let back_to = holders.first().map(|(v, _)| *v).filter(|v| how == Lost::Revert && !v.is_zero());
+        let holders = self.newest_held(pg, env, &soid);
+        let back_to = holders.first().map(|(v, _)| *v).filter(|_| how == Lost::Revert);
         let version = pg.next_version();
         let entry = LogEntry {
             op: if back_to.is_some() { LogOp::LostRevert } else { LogOp::LostDelete },
@@ -142,11 +142,17 @@ impl Primary {
     }
 
     /// What members hold of an object that all of them lack, newest first (Ceph: `pick_newest_available`).
-    fn newest_held(&self, pg: &PgCopy, soid: &HObject) -> Vec<(EVersion, OsdId)> {
+    /// If a revert to our copy has failed, and it still cannot be read, it counts only if there is no other.
+    fn newest_held(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> Vec<(EVersion, OsdId)> {
         let ours = pg.missing.get(soid).map(|i| (i.have, pg.whoami));
         let theirs = self.actingbackfill.iter().filter_map(|o| Some((self.peers.missing.get(o)?.get(soid)?.have, *o)));
         let mut held: Vec<(EVersion, OsdId)> = ours.into_iter().chain(theirs).collect();
+        held.retain(|(v, _)| !v.is_zero());
         held.sort_by_key(|(v, _)| std::cmp::Reverse(*v));
+        let has_failed = pg.missing.get(soid).is_some_and(|item| pg.version_to_fetch(item.need) == item.have);
+        if has_failed && held.iter().any(|(_, osd)| *osd != pg.whoami) && pg.stored_version(env.store, soid).is_err() {
+            held.retain(|(_, osd)| *osd != pg.whoami);
+        }
         held
     }
 
@@ -185,8 +191,9 @@ impl Primary {
             return false;
         }
         let coll = pg.coll();
-        let raw = env.store.attr(coll, &soid.clone().into(), OI_ATTR.as_bytes());
-        let Some(attr) = raw.ok().flatten().and_then(|raw| at_version(raw, need)) else {
+        // A read error may pass, so the copy still counts: the next revert must not delete it.
+        let Ok(raw) = env.store.attr(coll, &soid.clone().into(), OI_ATTR.as_bytes()) else { return false };
+        let Some(attr) = raw.and_then(|raw| at_version(raw, need)) else {
             pg.missing.revise_have(soid, EVersion::ZERO);
             return false;
         };
