@@ -96,6 +96,43 @@ def an_incomplete_pg_comes_back_from_a_copy_on_an_osd_that_does_not_start(t):
 
 
 @test
+def a_pg_that_was_split_after_its_export_comes_back_with_all_its_parts(t):
+    with Lab(t.binary) as c, tempfile.TemporaryDirectory() as d:
+        c.pool('p', pgs=1, size=2, min_size=1)
+        names = ['o%d' % n for n in range(8)]
+        for name in names:
+            c.put('p', name, name.encode())
+        pgid, holders = c.where('p', 'o0')
+        spare, child = 3 - sum(holders), pgid[:-1] + '3'
+        whole, part = os.path.join(d, 'whole'), os.path.join(d, 'part')
+        c.ceph('osd', 'out', spare)
+        c.stop('osd.%d' % holders[0])
+        c.store('export', holders[0], pgid, whole)
+        c.start('osd.%d' % holders[0])
+        c.ceph('osd', 'pool', 'set', 'p', 'pg_num', 4)
+        c.wait('four PGs', lambda: len(c.json('pg', 'ls-by-pool', 'p')['pg_stats']) == 4)
+        c.wait_clean()
+        for osd in (*holders, spare):
+            c.ceph('tell', 'osd.%d' % osd, 'get_latest_osdmap')
+            c.stop('osd.%d' % osd)
+        c.store('export', holders[0], child, part)
+        c.store('import', spare, part)
+        one_line(c.store('import', spare, whole, rc=1), 'has PG ' + child, 'overlaps')
+        c.store('remove-pg', spare, child, '--yes')
+        c.store('import', spare, whole)
+        one_line(c.store('import', spare, part, rc=1), 'has PG ' + pgid, 'overlaps')
+        c.ceph('osd', 'in', spare)
+        for osd in holders:
+            c.ceph('osd', 'out', osd)
+            c.ceph('osd', 'lost', osd, '--yes-i-really-mean-it')
+        c.start('osd.%d' % spare)
+        assert [c.get('p', name).decode() for name in names] == names
+        assert sorted(c.rados('-p', 'p', 'ls').text.split()) == names
+        c.stop('osd.%d' % spare)
+        c.store('fsck', spare)
+
+
+@test
 def an_osd_that_is_filled_again_shares_the_data_of_snapshots(t: Cluster) -> None:
     mib = 1 << 20
     with Lab(t.binary) as c:
@@ -183,8 +220,12 @@ def what_does_not_fit_is_refused_in_one_line_that_says_what_to_do(t):
         c.ceph('osd', 'pool', 'set', 'p', 'pg_num', 2)
         c.wait('two PGs', lambda: len(c.json('pg', 'ls-by-pool', 'p')['pg_stats']) == 2)
         c.wait_clean()
+        c.ceph('osd', 'pool', 'set', 'p', 'pg_num', 1)
+        c.wait('one PG', lambda: len(c.json('pg', 'ls-by-pool', 'p')['pg_stats']) == 1)
+        c.wait_clean()
+        c.ceph('tell', 'osd.%d' % spare, 'get_latest_osdmap')
         c.stop('osd.%d' % spare)
-        one_line(c.store('import', spare, file, rc=1), 'had 1 PGs', 'has 2', 'start the OSD that it came from')
+        one_line(c.store('import', spare, file, rc=1), 'was merged', 'start the OSD that it came from')
         c.start('osd.%d' % spare)
         c.wait_clean()
         c.remove_pool('p')

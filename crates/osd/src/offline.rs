@@ -1,12 +1,14 @@
 //! Reading a stopped OSD's store, and checking whether an exported PG can be imported into it.
 //!
 //! An imported PG starts at the epoch at which it was exported. When the OSD starts, it advances the PG to the newest
-//! map like any other, so the maps in between must be stored here, and none of them may split or merge the PG.
+//! map like any other, so the maps in between must be stored here, and none of them may merge the PG.
+//! They may split it, as long as no other PG here has a part of its hashes.
 
 use bytes::Bytes;
 use messages::OsdSuperblock;
 use os::{Coll, ObjectRead, Transaction};
 use osdmap::OsdMap;
+use pg::Pg;
 use pg::export_import::{self, Head};
 use types::{Epoch, PgId, SpgId};
 
@@ -40,9 +42,13 @@ pub enum Refusal {
     )]
     TooOld { theirs: Epoch, oldest: Epoch, whoami: i32 },
     #[error(
-        "pool '{pool}' had {then} PGs when the PG was exported at epoch {at}, but has {now} at epoch {epoch}, and a copy cannot be split or merged: start the OSD that it came from instead, or import it into one that was stopped before epoch {epoch}"
+        "the PG was merged with another at epoch {0}, after its export, and an imported copy cannot be merged: start the OSD that it came from instead, or import it into one that was stopped before that epoch"
     )]
-    PgNum { pool: String, then: u32, at: Epoch, now: u32, epoch: Epoch },
+    Merged(Epoch),
+    #[error(
+        "osd.{whoami} has PG {other}, which overlaps the exported PG because of a split or a merge: import into another OSD, or, if that copy is useless, remove it first with `spirula store remove-pg`"
+    )]
+    Overlaps { whoami: i32, other: PgId },
     #[error("the map in the file does not decode: {0}")]
     BadMap(denc::DecodeError),
     #[error("the map in the file is of epoch {0}, but the PG was exported at {1}")]
@@ -124,29 +130,55 @@ impl<'a> Offline<'a> {
         if then.epoch != head.epoch {
             return Err(Refusal::OtherMap(then.epoch, head.epoch));
         }
-        let pool = id.pgid.pool;
-        let no_pool = |epoch| Refusal::NoPool(pool, epoch);
-        if !self.map.pools.contains_key(&pool) {
-            return Err(no_pool(self.map.epoch));
-        }
-        let before = then.pools.get(&pool).ok_or_else(|| no_pool(then.epoch))?.pg_num;
-        let name = self.map.pool_names.get(&pool).cloned().unwrap_or_else(|| pool.to_string());
-        for epoch in sb.oldest_map.max(head.epoch + 1)..=self.map.epoch {
-            let map = if epoch == self.map.epoch { self.map.clone() } else { Maps::read(self.store, epoch)?.into() };
-            let now = map.pools.get(&pool).ok_or_else(|| no_pool(epoch))?.pg_num;
-            if now != before {
-                return Err(Refusal::PgNum { pool: name, then: before, at: head.epoch, now, epoch });
-            }
-        }
+        let pg_num = pg_num(&self.map, id).and(pg_num(&then, id))?;
+        let bits = id.pgid.split_bits(pg_num);
+        self.check_not_merged(head, pg_num)?;
+        self.check_no_overlap(id, bits)?;
         let mut extra = Transaction::new();
         if self.raw_map(head.epoch)?.is_none() {
             write_whole(&mut extra, full_object(head.epoch), head.map.clone());
         }
-        Ok(Admitted { bits: id.pgid.split_bits(before), extra, leftover })
+        Ok(Admitted { bits, extra, leftover })
+    }
+
+    /// Checks that no map since the export merges the PG, or one that has split off from it.
+    fn check_not_merged(&self, head: &Head, mut before: u32) -> Result<(), Refusal> {
+        let mut parts = vec![head.pgid.pgid];
+        for epoch in self.superblock.oldest_map.max(head.epoch + 1)..=self.map.epoch {
+            let now = pg_num(&Maps::read(self.store, epoch)?, head.pgid)?;
+            if parts.iter().any(|pg| pg.is_merge_source(before, now) || pg.is_merge_target(before, now)) {
+                return Err(Refusal::Merged(epoch));
+            }
+            let children: Vec<PgId> = parts.iter().flat_map(|pg| pg.split_children(before, now)).collect();
+            parts.extend(children);
+            before = now;
+        }
+        Ok(())
+    }
+
+    /// Checks that no other PG here covers the same hashes: both would have the same objects in the store. Each counts as of
+    /// its own epoch, since it may not have been split yet either.
+    fn check_no_overlap(&self, id: SpgId, bits: u32) -> Result<(), Refusal> {
+        for coll in self.store.collections() {
+            let Coll::Pg(other) = coll else { continue };
+            if other == id || other.pgid.pool != id.pgid.pool {
+                continue;
+            }
+            let epoch = Pg::stored_epoch(other, self.store).map_err(|e| Refusal::Store(e.to_string()))?;
+            let other_bits = other.pgid.split_bits(pg_num(&Maps::read(self.store, epoch)?, other)?);
+            if other.pgid.hobj_start().in_pg(id.pgid, bits) || id.pgid.hobj_start().in_pg(other.pgid, other_bits) {
+                return Err(Refusal::Overlaps { whoami: self.superblock.whoami, other: other.pgid });
+            }
+        }
+        Ok(())
     }
 
     /// Whether the copy of the PG that is here is being deleted.
     fn is_leftover(&self, id: SpgId) -> bool {
         export_import::summary(id, self.store).is_ok_and(|summary| summary.deleting)
     }
+}
+
+fn pg_num(map: &OsdMap, id: SpgId) -> Result<u32, Refusal> {
+    map.pool(id.pgid.pool).map(|pool| pool.pg_num).ok_or(Refusal::NoPool(id.pgid.pool, map.epoch))
 }
