@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use node::{Endpoint, Listening};
+use socket2::SockRef;
 use types::{AddrType, EntityAddr, EntityAddrVec};
 
 /// An address to listen at. Port 0 takes any free one. The nonce distinguishes this process from its successors; for
@@ -145,6 +146,8 @@ impl Endpoints {
     }
 }
 
+/// After a restart, all clients connect at once. Those that do not fit into the backlog try again a second or more later.
+const BACKLOG: i32 = 4096;
 /// How long a killed daemon may keep its ports: one of its threads may still be waiting for the disk.
 const DYING: Duration = Duration::from_secs(2);
 const DYING_POLL: Duration = Duration::from_millis(20);
@@ -153,8 +156,7 @@ const DYING_POLL: Duration = Duration::from_millis(20);
 fn first_free(ip: IpAddr, ports: &mut RangeInclusive<u16>) -> Result<Option<(SocketAddr, TcpListener)>, BindError> {
     for port in ports {
         let addr = SocketAddr::new(ip, port);
-        let listener = TcpListener::bind(addr).and_then(|l| l.set_nonblocking(true).map(|()| l));
-        match listener {
+        match try_listen(addr) {
             Ok(listener) => return Ok(Some((addr, listener))),
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => {}
             Err(source) => return Err(BindError::new(addr, source)),
@@ -165,15 +167,20 @@ fn first_free(ip: IpAddr, ports: &mut RangeInclusive<u16>) -> Result<Option<(Soc
 
 fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let give_up = Instant::now() + DYING;
-    // std sets SO_REUSEADDR and a backlog of 128 (4096 on recent versions).
-    let listener = loop {
-        match TcpListener::bind(addr) {
+    loop {
+        match try_listen(addr) {
             Err(e) if e.kind() == io::ErrorKind::AddrInUse && Instant::now() < give_up => {
                 std::thread::sleep(DYING_POLL);
             }
-            other => break other?,
+            other => return other,
         }
-    };
+    }
+}
+
+fn try_listen(addr: SocketAddr) -> io::Result<TcpListener> {
+    // std sets SO_REUSEADDR, and a backlog of 128.
+    let listener = TcpListener::bind(addr)?;
+    SockRef::from(&listener).listen(BACKLOG)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
@@ -181,6 +188,14 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hundreds_of_clients_can_connect_before_the_first_is_accepted() {
+        let allowed: usize = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap().trim().parse().unwrap();
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let connect = |_| std::net::TcpStream::connect_timeout(&listener.local_addr()?, Duration::from_secs(5));
+        (0..allowed.min(400)).map(connect).collect::<io::Result<Vec<_>>>().expect("all fit into the backlog");
+    }
 
     #[test]
     fn a_port_in_use_is_one_line_that_says_what_to_do() {
