@@ -5,9 +5,11 @@
 //! the client queues and its socket is not read, so that the kernel's buffers fill up and the client itself has to
 //! wait.
 //!
-//! Three rules keep one client from blocking the others:
+//! Four rules keep one client from blocking the others:
 //! - Room is reserved for one message at a time, so a client with much to send queues again for each.
 //! - A client that does not read its replies has none of its requests read until it does.
+//! - Unread replies have an allowance of their own, and only the excess counts against the room. Once half of it is used,
+//!   each client may leave less unread.
 //! - A client that transfers nothing for a while, in either direction, does not count against the others' room.
 
 use std::collections::VecDeque;
@@ -35,6 +37,34 @@ impl Default for Limits {
 /// The smallest size assumed for a queued client's next message.
 pub(crate) const MESSAGE_MIN: u64 = 16 << 10;
 
+/// The allowance for the unread replies of all clients, as a multiple of [`Limits::unsent`].
+const ALL_UNSENT_FACTOR: u64 = 8;
+/// How much lower that limit is while half of the allowance is used.
+const SCARCE_DIVISOR: u64 = 8;
+
+/// The sums of the claims of clients that have not stalled.
+#[derive(Debug, Default)]
+struct Claimed {
+    incoming: u64,
+    unsent: u64,
+}
+
+impl Claimed {
+    fn add(&mut self, claim: &Claim) {
+        if !claim.stalled {
+            self.incoming += claim.incoming;
+            self.unsent += claim.unsent;
+        }
+    }
+
+    fn remove(&mut self, claim: &Claim) {
+        if !claim.stalled {
+            self.incoming -= claim.incoming;
+            self.unsent -= claim.unsent;
+        }
+    }
+}
+
 /// What one client has in transit, and its place in the queue.
 #[derive(Debug, Default)]
 struct Claim {
@@ -54,10 +84,6 @@ struct Claim {
 }
 
 impl Claim {
-    fn counts(&self) -> u64 {
-        if self.stalled { 0 } else { self.incoming + self.unsent }
-    }
-
     fn is_over(&self) -> bool {
         self.incoming == 0 && self.unsent == 0 && self.wants.is_none() && !self.is_behind && !self.has_turn
     }
@@ -69,8 +95,7 @@ pub(crate) struct Flow {
     limits: Limits,
     /// Only for clients with something in transit. Usually there are none.
     claims: HashMap<LinkId, Claim>,
-    /// The total of what counts against the room.
-    claimed: u64,
+    claimed: Claimed,
     queue: VecDeque<LinkId>,
     /// Clients that have read their replies and may continue.
     caught_up: Vec<LinkId>,
@@ -82,7 +107,7 @@ impl Flow {
         Self {
             limits,
             claims: HashMap::default(),
-            claimed: 0,
+            claimed: Claimed::default(),
             queue: VecDeque::new(),
             caught_up: Vec::new(),
             next_stall_check: Duration::ZERO,
@@ -99,11 +124,21 @@ impl Flow {
         (!self.queue.is_empty()).then_some(self.next_stall_check)
     }
 
+    fn room_taken(&self) -> u64 {
+        self.claimed.incoming + self.claimed.unsent.saturating_sub(ALL_UNSENT_FACTOR * self.limits.unsent)
+    }
+
+    /// How much a client may leave unread at the moment.
+    fn unsent_max(&self) -> u64 {
+        let is_scarce = self.claimed.unsent > ALL_UNSENT_FACTOR * self.limits.unsent / 2;
+        if is_scarce { self.limits.unsent / SCARCE_DIVISOR } else { self.limits.unsent }
+    }
+
     fn update(&mut self, link: LinkId, change: impl FnOnce(&mut Claim)) {
         let claim = self.claims.entry(link).or_default();
-        self.claimed -= claim.counts();
+        self.claimed.remove(claim);
         change(claim);
-        self.claimed += claim.counts();
+        self.claimed.add(claim);
         if claim.is_over() {
             self.claims.remove(&link);
         }
@@ -114,7 +149,7 @@ impl Flow {
     /// node accepts.
     pub fn may_read(&mut self, now: Duration, link: LinkId, frame: u64, unsent: u64, room: u64) -> bool {
         let claim = self.claims.get(&link);
-        if claim.is_none() && frame == 0 && unsent == 0 && self.queue.is_empty() && room > self.claimed {
+        if claim.is_none() && frame == 0 && unsent == 0 && self.queue.is_empty() && room > self.room_taken() {
             return true;
         }
         if claim.is_some_and(|c| c.wants.is_some()) || !self.has_read_enough(now, link, unsent) {
@@ -152,7 +187,7 @@ impl Flow {
     /// Whether a peer has read enough of its replies.
     pub fn has_read_enough(&mut self, now: Duration, link: LinkId, unsent: u64) -> bool {
         self.wrote(now, link, unsent);
-        let enough = unsent <= self.limits.unsent;
+        let enough = unsent <= self.unsent_max();
         if !enough {
             self.update(link, |c| c.is_behind = true);
         }
@@ -165,7 +200,7 @@ impl Flow {
         if before.0 == unsent {
             return;
         }
-        let caught_up = before.1 && unsent <= self.limits.unsent / 2;
+        let caught_up = before.1 && unsent <= self.unsent_max() / 2;
         self.update(link, |c| {
             (c.unsent, c.stalled, c.moved_at) = (unsent, false, now);
             c.is_behind &= !caught_up;
@@ -178,7 +213,7 @@ impl Flow {
     /// Whether there is room for a message of this length, if it replaces `own`. Always true while nothing else is in
     /// transit, because the message may be longer than the maximum.
     fn has_room(&self, frame: u64, own: u64, room: u64) -> bool {
-        let claimed = self.claimed - own;
+        let claimed = self.room_taken() - own;
         room > 0 && (claimed == 0 || claimed + frame < room)
     }
 
@@ -208,7 +243,7 @@ impl Flow {
     fn check_for_stalled(&mut self, now: Duration) {
         self.next_stall_check = now + self.limits.stalled;
         for claim in self.claims.values_mut().filter(|c| !c.stalled && c.moved_at + self.limits.stalled <= now) {
-            self.claimed -= claim.counts();
+            self.claimed.remove(claim);
             claim.stalled = true;
         }
     }
@@ -216,7 +251,7 @@ impl Flow {
     /// The socket was closed.
     pub fn forget(&mut self, link: LinkId) {
         if let Some(claim) = self.claims.remove(&link) {
-            self.claimed -= claim.counts();
+            self.claimed.remove(&claim);
             self.caught_up.retain(|l| *l != link);
         }
     }
@@ -230,6 +265,8 @@ mod tests {
     const B: LinkId = LinkId(2);
     const C: LinkId = LinkId(3);
     const MIB: u64 = 1 << 20;
+    /// For unread replies.
+    const ALLOWANCE: u64 = 64 * MIB;
 
     fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)
@@ -270,7 +307,7 @@ mod tests {
         assert!(!flow.may_read(at(1), B, 0, 0, MIB));
         assert_eq!(flow.resume(at(1), MIB), Some(C));
         // There is no room for this one yet, but it is next.
-        flow.wrote(at(1), A, MIB);
+        flow.wrote(at(1), A, ALLOWANCE + MIB);
         assert!(!flow.may_read(at(1), C, MIB, 0, MIB));
         flow.wrote(at(1), A, 0);
         assert_eq!(flow.resume(at(1), MIB), Some(C));
@@ -300,16 +337,29 @@ mod tests {
     }
 
     #[test]
+    fn slow_readers_wait_themselves_and_hold_up_others_only_if_memory_runs_out() {
+        let (mut flow, room) = (Flow::new(Limits::default()), 64 * MIB);
+        let read_all = |flow: &mut Flow, link| {
+            let asked = (0..).take_while(|replies| flow.may_read(at(0), LinkId(link), 0, replies * 4 * MIB, room));
+            asked.count()
+        };
+        assert_eq!([10, 11, 12, 13, 14].map(|link| read_all(&mut flow, link)), [3, 3, 3, 1, 1]);
+        assert!((15..35).all(|link| read_all(&mut flow, link) == 1));
+        assert!(flow.may_read(at(0), A, 4096, 0, room));
+        assert_eq!([35, 36].map(|link| read_all(&mut flow, link)), [1, 0]);
+    }
+
+    #[test]
     fn a_client_that_transfers_nothing_does_not_keep_others_waiting() {
         let mut flow = Flow::new(Limits::default());
-        flow.wrote(at(0), A, 8 * MIB);
+        flow.wrote(at(0), A, ALLOWANCE + 8 * MIB);
         assert!(!flow.may_read(at(500), B, 0, 0, 8 * MIB));
         assert_eq!(flow.resume(at(900), 8 * MIB), None);
         assert_eq!(flow.next_deadline(), Some(at(1_500)));
         assert_eq!(flow.resume(at(1_500), 8 * MIB), Some(B));
         assert!(flow.may_read(at(1_500), B, 0, 0, 8 * MIB));
         // It counts again as soon as it transfers something.
-        flow.wrote(at(2_000), A, 7 * MIB);
+        flow.wrote(at(2_000), A, ALLOWANCE + 7 * MIB);
         assert!(!flow.may_read(at(2_000), C, 2 * MIB, 0, 8 * MIB));
     }
 }
