@@ -43,6 +43,8 @@ use reads::ReadsEvent;
 /// How often, and for how long, a node may continue by itself before sockets are served.
 const CONTINUE_MAX: usize = 64;
 const CONTINUE_TIME_MAX: Duration = Duration::from_millis(2);
+/// How long a client is served before others, heartbeats and commits get their turn. A few KiB of requests can be seconds of work.
+const TIME_SLICE: Duration = Duration::from_millis(1);
 /// How many turns may pass before their transactions and messages are sent.
 const GATHER_MAX: usize = 4;
 /// With this much data to store and to send on, nothing more is gathered: other OSDs and the disk can start on it.
@@ -51,6 +53,18 @@ const GATHER_BYTES_MAX: usize = 256 << 10;
 const LOAD_EVERY: Duration = Duration::from_secs(60);
 /// How long a node that has ended may take for its last writes and messages.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Measures [`TIME_SLICE`] from its first use, since the time is only read when an input is handled.
+#[derive(Default)]
+struct TimeSlice {
+    began: Option<Duration>,
+}
+
+impl TimeSlice {
+    fn is_over(&mut self, now: Duration) -> bool {
+        now >= *self.began.get_or_insert(now) + TIME_SLICE
+    }
+}
 
 /// Events from other tasks.
 enum Internal {
@@ -74,6 +88,8 @@ pub(crate) struct Driver<N, D> {
     completed: Vec<Completion>,
     /// The size of the data submitted since the last [`Self::flush`].
     gathered_bytes: usize,
+    /// A time slice has run out since then.
+    is_flush_due: bool,
     group_commit: GroupCommit,
     cpu: CpuWatch,
     internal_tx: mpsc::UnboundedSender<Internal>,
@@ -125,6 +141,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             completions,
             completed: Vec::new(),
             gathered_bytes: 0,
+            is_flush_due: false,
             group_commit: GroupCommit::new(),
             cpu: CpuWatch::new(),
             internal_tx,
@@ -167,7 +184,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 return Ok(code);
             }
             // Writing replies may have allowed a client to continue.
-            if self.serve_waiting() || more || !self.wait().await {
+            if self.serve_waiting() || more || self.shell.paused_sessions() > 0 || !self.wait().await {
                 tokio::task::yield_now().await;
             }
         }
@@ -178,16 +195,16 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.sockets.ready.any() || !self.completions.0.is_empty() || self.workers.reported() > 0
     }
 
-    /// Whether there is so much data to store and to send on that this should begin now.
+    /// Whether storing and sending should begin now, because there is much data or it has waited long.
     fn has_gathered_enough(&self) -> bool {
-        self.gathered_bytes >= GATHER_BYTES_MAX
+        self.gathered_bytes >= GATHER_BYTES_MAX || self.is_flush_due
     }
 
     /// Commits the transactions of the last turns unless they wait for more, and writes all messages to the sockets.
     fn flush(&mut self) {
         let mut links = std::mem::take(&mut self.links);
         loop {
-            self.gathered_bytes = 0;
+            (self.gathered_bytes, self.is_flush_due) = (0, false);
             if self.group_commit.take_due(self.mono) {
                 self.disk.commit();
             }
@@ -245,16 +262,28 @@ impl<N: Node, D: Disk> Driver<N, D> {
             self.workers.handled();
             self.pass_orders();
         }
+        // One time slice for each client, as without workers.
+        for _ in 0..self.shell.paused_sessions() {
+            self.shell.pause_reports(false);
+            self.settle();
+            self.flush();
+            if self.shell.paused_sessions() == 0 {
+                break;
+            }
+        }
     }
 
-    /// Reads requests of clients that were throttled and may continue; returns whether there were any.
+    /// Reads requests of clients that were throttled and may continue, for one time slice; returns whether there were any.
     fn serve_waiting(&mut self) -> bool {
-        let mut any = false;
+        let mut slice = TimeSlice::default();
         while let Some(link) = self.shell.resume(self.mono) {
-            any = true;
             self.serve_socket(link);
+            if slice.is_over(self.mono) {
+                self.is_flush_due = true;
+                break;
+            }
         }
-        any
+        slice.began.is_some()
     }
 
     /// The exit code, once all promised writes, messages and logins are done or have timed out.
@@ -303,10 +332,14 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     // ---- Inputs and effects --------------------------------------------------------------------
 
-    /// Handles all pending inputs.
+    /// Handles all pending inputs, but those from workers only for one time slice.
     fn settle(&mut self) {
+        let mut slice = TimeSlice::default();
         while let Some(input) = self.shell.next_input(self.mono, self.disk.reader()) {
             self.handle(input);
+            if slice.is_over(self.mono) {
+                self.shell.pause_reports(true);
+            }
         }
         self.perform_all();
     }

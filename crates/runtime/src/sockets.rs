@@ -213,6 +213,11 @@ impl SocketSet {
         true
     }
 
+    /// Adds a socket to [`Self::ready`], since it was not read to the end.
+    pub fn serve_again(&self, link: LinkId) {
+        self.sockets.get(&link).inspect(|socket| socket.notifier.notify());
+    }
+
     /// Reads from a socket until a frame was handled. `false` if there is nothing more to do for now, as far as flow
     /// control and `budget` allow.
     pub fn advance(&mut self, served: &mut impl Sockets, now: Duration, link: LinkId, budget: &mut usize) -> bool {

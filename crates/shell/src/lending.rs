@@ -29,17 +29,20 @@ pub(crate) struct Lending {
     workers: Vec<Hired>,
     conns: HashMap<ConnId, (usize, LinkId)>,
     links: HashMap<LinkId, ConnId>,
-    /// Not handled yet, with the worker that each batch comes from.
-    reports: VecDeque<Batch>,
-    /// How many of them end a session.
+    /// The reports of each session that were not handled yet. No queue is empty.
+    reports: HashMap<ConnId, VecDeque<Queued>>,
+    /// These sessions take turns, one report at a time.
+    turns: VecDeque<ConnId>,
+    /// How many reports end a session.
     ends: usize,
+    is_paused: bool,
     changes: Changes,
 }
 
 #[derive(Debug)]
-struct Batch {
+struct Queued {
+    report: Report,
     worker: usize,
-    reports: VecDeque<Report>,
     submitted: u64,
 }
 
@@ -92,46 +95,57 @@ impl Lending {
     pub fn receive(&mut self, worker: usize, reports: Reports) {
         self.workers[worker].is_waiting = reports.is_waiting;
         let Reports { reports, submitted, .. } = reports;
-        if !reports.is_empty() {
-            self.ends += reports.iter().filter(|report| report.ends_session()).count();
-            self.reports.push_back(Batch { worker, reports: reports.into(), submitted });
+        for report in reports {
+            self.ends += usize::from(report.ends_session());
+            let (Report::Message { conn, .. } | Report::Lost { conn, .. } | Report::Undecodable { conn, .. }) = report;
+            let queue = self.reports.entry(conn).or_default();
+            if queue.is_empty() {
+                self.turns.push_back(conn);
+            }
+            queue.push_back(Queued { report, worker, submitted });
         }
+    }
+
+    /// A pause begins only if reports wait.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused && !self.turns.is_empty();
+    }
+
+    pub fn paused_sessions(&self) -> usize {
+        if self.is_paused { self.turns.len() } else { 0 }
     }
 
     /// The next report from a session that still exists. Messages wait while the node has no room for them. The end of a
     /// session does not, since it may be what makes room; that session's messages are dropped then.
     pub fn next_report(&mut self, has_room: impl Fn() -> bool) -> Option<Report> {
-        while let Some(Batch { worker, reports, submitted }) = self.reports.front_mut() {
-            let must_wait = matches!(reports.front(), Some(Report::Message { conn, .. }) if self.conns.contains_key(conn) && !has_room());
-            let report = if must_wait {
-                self.take_end()?
-            } else if let Some(mut report) = reports.pop_front() {
-                if let Report::Message { cost, ahead, .. } = &mut report {
-                    self.workers[*worker].taken += *cost;
-                    ahead.take_if(|ahead| !self.changes.allow(ahead, *submitted));
-                }
-                report
-            } else {
-                self.reports.pop_front();
-                continue;
-            };
+        while let Some(conn) = self.turns.front().filter(|_| !self.is_paused) {
+            let must_wait = self.conns.contains_key(conn) && !has_room();
+            let conn = if must_wait { self.turns.remove(self.first_ended()?) } else { self.turns.pop_front() }?;
+            let queue = self.reports.get_mut(&conn)?;
+            let Queued { mut report, worker, submitted } =
+                if must_wait { queue.pop_back() } else { queue.pop_front() }?;
+            match queue.is_empty() {
+                true => _ = self.reports.remove(&conn),
+                false => self.turns.push_back(conn),
+            }
+            if let Report::Message { cost, ahead, .. } = &mut report {
+                self.workers[worker].taken += *cost;
+                ahead.take_if(|ahead| !self.changes.allow(ahead, submitted));
+            }
             self.ends -= usize::from(report.ends_session());
-            let (Report::Message { conn, .. } | Report::Lost { conn, .. } | Report::Undecodable { conn, .. }) = &report;
-            if self.conns.contains_key(conn) {
+            if self.conns.contains_key(&conn) {
                 return Some(report);
             }
         }
         None
     }
 
-    /// The first report that ends a session, wherever it is.
-    fn take_end(&mut self) -> Option<Report> {
+    /// The place in `turns` of the first session whose end was reported. That is always its last report.
+    fn first_ended(&self) -> Option<usize> {
         if self.ends == 0 {
             return None;
         }
-        self.reports
-            .iter_mut()
-            .find_map(|batch| batch.reports.remove(batch.reports.iter().position(Report::ends_session)?))
+        self.turns.iter().position(|conn| self.reports[conn].back().is_some_and(|last| last.report.ends_session()))
     }
 
     /// The node changes the store.
@@ -160,6 +174,25 @@ mod tests {
     use msgr::LinkError;
 
     use super::*;
+
+    #[test]
+    fn sessions_take_turns_and_each_stays_in_order() {
+        let mut lending = Lending::default();
+        lending.hire(1);
+        for (conn, tids) in [(ConnId(1), 10..14), (ConnId(2), 20..22)] {
+            let msg = |tid| Message::new(messages::MOSDOp::default()).with_tid(tid);
+            let reports = tids.map(|tid| Report::Message { conn, msg: msg(tid), cost: 1, ahead: None }).collect();
+            let worker = lending.lend(conn, LinkId(conn.0));
+            lending.receive(worker, Reports { reports, is_waiting: false, submitted: 0 });
+        }
+        lending.set_paused(true);
+        assert!(lending.next_report(|| true).is_none() && lending.paused_sessions() == 2);
+        lending.set_paused(false);
+        for tid in [10, 20, 11, 21, 12, 13] {
+            assert!(matches!(lending.next_report(|| true), Some(Report::Message { msg, .. }) if msg.tid == tid));
+        }
+        assert!(lending.reports.is_empty() && lending.turns.is_empty());
+    }
 
     #[test]
     fn the_end_of_a_session_does_not_wait_behind_a_message_without_room() {

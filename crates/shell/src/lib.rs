@@ -191,6 +191,16 @@ impl<N: Node> Shell<N> {
         self.lending.receive(worker, reports);
     }
 
+    /// Holds back what workers have reported, or ends that, so that a driver can do other work in between.
+    pub fn pause_reports(&mut self, is_paused: bool) {
+        self.lending.set_paused(is_paused);
+    }
+
+    /// How many sessions have reports that are held back.
+    pub fn paused_sessions(&self) -> usize {
+        self.lending.paused_sessions()
+    }
+
     /// What to pass to a worker. To be called for each after each turn.
     pub fn take_orders(&mut self, worker: usize) -> Option<Orders> {
         self.lending.take_orders(worker, self.client_room())
@@ -388,6 +398,12 @@ impl<N: Node> Shell<N> {
     /// there is none.
     pub fn resume(&mut self, now: Duration) -> Option<LinkId> {
         if self.flow.is_idle() { None } else { self.flow.resume(now, self.client_room()) }
+    }
+
+    /// Whether the peer on this link is a client.
+    pub fn serves_client(&self, link: LinkId) -> bool {
+        let (address, key) = split(link);
+        self.transports[address].messenger.serves_client(key)
     }
 
     /// Appends the links that have something to write to `into`, each once.

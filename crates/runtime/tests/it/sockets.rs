@@ -220,6 +220,51 @@ fn clients_are_not_read_while_the_node_has_no_room_and_daemons_are() {
 }
 
 #[test]
+fn clients_with_many_expensive_requests_do_not_keep_the_event_loop_to_themselves() {
+    const REQUESTS: usize = 300;
+    // Without room at first, they are served from the queue of flow control.
+    for (first_room, workers) in [(u64::MAX, 0), (0, 0), (u64::MAX, 1)] {
+        let start = Start { workers, ..Start::new(EntityName::osd(0), Endpoint::Public) };
+        let room = start.client_room.clone();
+        room.store(first_room, Ordering::Relaxed);
+        let server = start.run(|report| {
+            let mut served = 0;
+            move |input, out| match input {
+                Input::Connected { .. } => report.send("connected".into()).unwrap(),
+                Input::Message { .. } => {
+                    served += 1;
+                    report.send(format!("request {served}")).unwrap();
+                    std::thread::sleep(Duration::from_millis(3));
+                }
+                Input::Admin { id, .. } => out.push(Output::AdminReply { id, body: served.to_string() }),
+                _ => {}
+            }
+        });
+        let clients = [7, 8].map(|n| {
+            let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
+            let request = move |_| Output::Send { to: to.clone(), msg: message(1, Bytes::new()), after: None };
+            Start::new(EntityName::client(n), Endpoint::Public).run(move |_| {
+                move |input, out| {
+                    if let Input::Start = input {
+                        out.extend((0..REQUESTS).map(&request));
+                    }
+                }
+            })
+        });
+        if first_room == 0 {
+            clients.iter().for_each(|_| server.until("connected"));
+            room.store(u64::MAX, Ordering::Relaxed);
+            server.admin.poke();
+        }
+        server.until("request 10");
+        let served: usize = server.admin.command_blocking("how many".into()).unwrap().parse().unwrap();
+        assert!(served < REQUESTS, "{served} requests came before the command");
+        server.until(&format!("request {}", 2 * REQUESTS));
+        clients.into_iter().chain([server]).for_each(|node| _ = node.stop());
+    }
+}
+
+#[test]
 fn osds_talk_over_one_session_whoever_speaks() {
     let quiet = Start::new(EntityName::osd(1), Endpoint::Cluster).run(|report| {
         move |input, out| match input {
