@@ -140,7 +140,7 @@ impl Osd {
             return self.deferred.push(conn, msg, arrived);
         }
         if ours {
-            return self.deferred.push_for_absent_pg(conn, id, msg, arrived, self.client_caps.1 / 2);
+            return self.deferred.push_for_absent_pg(conn, id, msg, arrived, self.client_room.size_cap() / 2);
         }
         // Any other client used an old map. It has been sent a newer one and will resend to the right OSD.
         if let Body::MOSDOp(op) = &msg.body
@@ -340,7 +340,8 @@ mod tests {
     #[test]
     fn operations_for_a_pg_that_nobody_creates_leave_room_for_others() {
         let (mut osd, store) = osd_without_its_pg();
-        osd.client_caps = (100, 1000);
+        osd.cfg.set("osd_client_message_size_cap", "1000", types::options::Source::Cmdline).unwrap();
+        osd.client_room.configure(&osd.cfg);
         let mut out = Vec::new();
         let cx = &mut Cx { now: at(2), store: &store, out: &mut out };
         (1..=20).for_each(|tid| write(&mut osd, cx, tid));

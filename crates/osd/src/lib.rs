@@ -20,6 +20,7 @@ mod advance_map;
 mod bench;
 mod boot;
 mod check;
+mod client_room;
 mod cluster_log;
 mod command;
 mod compression;
@@ -59,6 +60,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use auth::Protection;
+use client_room::{ClientRoom, Load};
 use context::Cx;
 use heartbeat::Heartbeats;
 use maps::Maps;
@@ -172,8 +174,7 @@ pub struct Osd {
     tracker: Tracker,
     refusals: Refusals,
     sub_ops: ops::SubOps,
-    /// The maximum number and total size of clients' operations in progress.
-    client_caps: (u64, u64),
+    client_room: ClientRoom,
 
     // --- the store
     tokens: Tokens,
@@ -233,7 +234,7 @@ impl Osd {
             tracker: Tracker::new(&cfg),
             refusals: Refusals::default(),
             sub_ops: ops::SubOps::default(),
-            client_caps: client_caps(&cfg),
+            client_room: ClientRoom::new(&cfg),
             tokens: Tokens::default(),
             submitted: VecDeque::new(),
             reads: BTreeMap::new(),
@@ -284,7 +285,7 @@ impl Osd {
         self.pg_cfg = PgConfig::for_disk(&self.cfg, self.pgs.len(), self.setup.is_rotational());
         self.heartbeats.configure(&self.cfg);
         self.tracker.configure(&self.cfg);
-        self.client_caps = client_caps(&self.cfg);
+        self.client_room.configure(&self.cfg);
         self.fullness.configure(&self.cfg);
         self.logging = self.logging.configured(&self.cfg, DEBUG);
         self.protection = Protection::configured(&self.cfg);
@@ -343,18 +344,13 @@ impl Osd {
         self.scrubs.set_recovering(self.recovery.is_busy());
         self.trim_maps(cx);
         self.repeat_late_requests(cx);
+        self.client_room.check(cx.now.mono, self.pgs.values().flat_map(Pg::counted_ops));
         self.warn_of_slow_ops(cx.now);
         self.notice_hanging_disk(cx);
         self.warn_of_slow_disk(cx.now);
         self.repeat_mon_requests(cx);
         self.cluster_log.flush(&self.setup, &mut self.mon, cx.out);
     }
-}
-
-/// As in Ceph, 0 means no limit.
-fn client_caps(cfg: &Config) -> (u64, u64) {
-    let cap = |name| Some(cfg.u64(name)).filter(|cap| *cap > 0).unwrap_or(u64::MAX);
-    (cap("osd_client_message_cap"), cap("osd_client_message_size_cap"))
 }
 
 /// The options that set how much an OSD logs.
@@ -408,8 +404,7 @@ impl Node for Osd {
 
     fn client_room(&self) -> u64 {
         let load = self.tracker.client_load();
-        let (ops, bytes) = self.client_caps;
-        if load.ops() >= ops { 0 } else { bytes.saturating_sub(load.bytes() + self.deferred.client_bytes()) }
+        self.client_room.left(Load { ops: load.ops(), bytes: load.bytes() + self.deferred.client_bytes() })
     }
 
     fn next_wakeup(&self) -> Option<Duration> {

@@ -339,6 +339,11 @@ impl Pg {
         self.client_ops().filter(slow).map(|op| (op.trace.initiated(), op.trace.flag_point()))
     }
 
+    /// The ops that count as [load](crate::client_load): when each arrived, and its size.
+    pub fn counted_ops(&self) -> impl Iterator<Item = (Duration, u64)> {
+        self.client_ops().filter_map(|op| Some((op.trace.initiated(), op.share.held_bytes()?)))
+    }
+
     /// The interval is over. Ops go back to the start of the queue if we lead the PG in the next one as well (those
     /// that were logged will be found there); else the clients send them to whoever does.
     pub(crate) fn interrupt_ops(&mut self, env: &mut Env, stays_primary: bool) {

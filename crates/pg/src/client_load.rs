@@ -44,6 +44,10 @@ pub(crate) struct Share {
 }
 
 impl Share {
+    pub fn held_bytes(&self) -> Option<u64> {
+        self.held.then_some(self.bytes)
+    }
+
     /// Counts the operation again after [`Self::release`].
     pub fn hold(&mut self) {
         if !std::mem::replace(&mut self.held, true) {

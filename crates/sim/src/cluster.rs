@@ -365,7 +365,7 @@ impl Cluster {
     }
 
     /// Sends a request as the operator without waiting for the reply.
-    pub(crate) fn post(&mut self, request: Request) -> u64 {
+    pub fn post(&mut self, request: Request) -> u64 {
         self.next_request += 1;
         self.mailbox.borrow_mut().requests.push_back((self.next_request, request));
         self.world.feed(self.operator, Input::Continue);

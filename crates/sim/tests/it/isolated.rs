@@ -1,7 +1,8 @@
 //! A host that reaches the monitors but not the other hosts must not affect those.
 
+use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
-use sim::{Cluster, Plan};
+use sim::{Cluster, Plan, PoolPlan};
 
 /// Isolates two of six OSDs from the others; `ways` selects the directions.
 fn cut_a_host_off(seed: u64, ways: [bool; 2]) {
@@ -51,6 +52,34 @@ fn cut_a_host_off(seed: u64, ways: [bool; 2]) {
 fn no_healthy_osd_is_marked_down_for_an_isolated_host() {
     for (seed, ways) in [(1, [true, true]), (2, [true, false]), (3, [false, true]), (4, [true, true])] {
         cut_a_host_off(4_200 + seed, ways);
+    }
+}
+
+#[test]
+fn writes_that_wait_for_a_silent_replica_do_not_stop_the_other_pgs_of_their_primary() {
+    for seed in 4_400..4_404 {
+        let mut plan = Plan { osds: 3, clients: 1, model_disks: true, ..Plan::default() };
+        for (option, value) in [("osd_client_message_cap", "4"), ("osd_heartbeat_grace", "20")] {
+            plan.options.push((option.into(), value.into()));
+        }
+        let mut c = Cluster::new(seed, &plan);
+        c.wait_up(3);
+        c.create_pool_as(&PoolPlan { size: 2, min_size: 1, pg_num: 32 });
+        c.wait_clean();
+        let Reply::Pool(pool) = c.ask(Request::FindPool(Cluster::pool_name(0))) else { panic!("no pool") };
+        let [stuck, healthy] = [[0, 2], [0, 1]].map(|acting| {
+            let is_there = |name: &String| {
+                let reply = c.command(&json!({"prefix": "osd map", "pool": "data", "object": name, "format": "json"}));
+                serde_json::from_slice::<serde_json::Value>(&reply.data).unwrap()["acting"] == json!(acting)
+            };
+            (0..200).map(|n| format!("o{n}")).find(is_there).unwrap()
+        });
+        let write = |name: &String| Request::Op(Box::new(ObjectOp::new(pool, name.clone()).write(0, "x".into())));
+        c.cut_off(2);
+        let waiting = [(); 6].map(|()| c.post(write(&stuck)));
+        let other = c.post(write(&healthy));
+        assert!(c.wait_reply(other, std::time::Duration::from_secs(4)), "seed {seed}");
+        assert!(waiting.into_iter().all(|write| c.wait_reply(write, std::time::Duration::from_secs(90))));
     }
 }
 
