@@ -1,8 +1,10 @@
 //! Giving up unfound objects, on an operator's command: `pg ID mark_unfound_lost revert|delete`.
 //!
-//! Each object gets a write of its own: the log says that it is deleted, or that it is reverted to its newest copy in
-//! the acting set, at a new version. That write carries no data; recovery brings every member there, as after any write
-//! that a member missed (Ceph: `mark_all_unfound_lost`).
+//! Each object gets a write of its own: the log says that it is deleted, or that it is reverted to its newest known copy, at
+//! a new version. That write carries no data; recovery brings every member there, as after any write that a member missed
+//! (Ceph: `mark_all_unfound_lost`).
+//!
+//! Unlike in Ceph, a revert first tries the copies again that could not be read, and also uses those of former members.
 
 use bytes::Bytes;
 use denc::ByteStr;
@@ -62,9 +64,8 @@ impl Primary {
             let why = "an OSD outside the acting set may have unfound objects, try again when recovery has asked it";
             return Err((EAGAIN, why.into()));
         }
-        pg.info.stats.stats_invalid = true;
         for soid in unfound {
-            if how == Lost::Delete || !self.keep_readable_copy(pg, env, &soid) {
+            if how == Lost::Delete || !(self.keep_readable_copy(pg, env, &soid) || self.retry_sources(pg, &soid)) {
                 self.give_up_object(pg, env, soid, how);
             }
         }
@@ -82,6 +83,9 @@ impl Primary {
         // Reading the older copies of thousands of objects would hold up the OSD.
         let may_be_current = pg.missing.get(soid).filter(|item| item.have.is_zero() || item.have >= item.need);
         let Some(need) = may_be_current.map(|item| item.need) else { return false };
+        // The version is unknown if the object's info could not be read either.
+        let stored = || pg.stored_version(env.store, soid).ok().flatten().unwrap_or_default();
+        let need = if need.is_zero() { stored() } else { need };
         if !pg.is_intact(env.store, soid, need) {
             pg.contexts.forget(soid);
             return false;
@@ -89,6 +93,19 @@ impl Primary {
         env.cluster_log(Level::Info, format!("{} {soid} can be read again, and is kept", pg.id.pgid));
         self.found_here(pg, soid, need);
         true
+    }
+
+    /// Asks the other OSDs once more that could not send an object. `false` if there are none.
+    fn retry_sources(&mut self, pg: &PgCopy, soid: &HObject) -> bool {
+        self.missing_loc.retry_before_revert(soid, |osd| osd != pg.whoami && self.peers.info.contains_key(&osd))
+    }
+
+    /// A source could not send an object. Completes the operator's revert if that was the last attempt.
+    pub(crate) fn revert_after_retry(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
+        if self.missing_loc.take_due_revert(soid) && self.unfound_are_lost(pg) && self.check_no_salvage().is_ok() {
+            self.give_up_object(pg, env, soid.clone(), Lost::Revert);
+            self.resume(pg, env);
+        }
     }
 
     /// Our copy has the version that we lacked, once the transaction under way has committed.
@@ -102,7 +119,8 @@ impl Primary {
 
     fn give_up_object(&mut self, pg: &mut PgCopy, env: &mut Env, soid: HObject, how: Lost) {
         let Some(item) = self.missing_loc.needs(&soid).cloned() else { return };
-        let holders = self.newest_held(pg, env, &soid);
+        pg.info.stats.stats_invalid = true;
+        let holders = self.newest_held(pg, env, &soid, item.need);
         let back_to = holders.first().map(|(v, _)| *v).filter(|_| how == Lost::Revert);
         let version = pg.next_version();
         let entry = LogEntry {
@@ -126,7 +144,11 @@ impl Primary {
         }
         self.missing_loc.recovered(&soid);
         self.missing_loc.add_active_missing(&pg.missing.only(&soid));
-        for (_, osd) in holders.iter().filter(|(v, _)| Some(*v) == back_to) {
+        for (have, osd) in holders.iter().filter(|(v, _)| Some(*v) == back_to) {
+            // So that a former member is asked for its older version, too.
+            if let Some(missing) = self.peers.missing.get_mut(osd).filter(|_| !self.actingbackfill.contains(osd)) {
+                missing.add(&soid, version, *have, false);
+            }
             self.missing_loc.add_location(&soid, *osd);
         }
         let deleted = i64::from(back_to.is_none());
@@ -141,19 +163,24 @@ impl Primary {
         self.submit_write(pg, env, None, OsdReqId::default(), ws);
     }
 
-    /// What members hold of an object that all of them lack, newest first (Ceph: `pick_newest_available`).
-    /// If a revert to our copy has failed, and it still cannot be read, it counts only if there is no other.
-    fn newest_held(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> Vec<(EVersion, OsdId)> {
+    /// The older copies of an unfound object, newest first (Ceph: `pick_newest_available`). Those to which a revert has failed
+    /// count only if there are no others.
+    fn newest_held(&self, pg: &PgCopy, env: &Env, soid: &HObject, need: EVersion) -> Vec<(EVersion, OsdId)> {
         let ours = pg.missing.get(soid).map(|i| (i.have, pg.whoami));
         let theirs = self.actingbackfill.iter().filter_map(|o| Some((self.peers.missing.get(o)?.get(soid)?.have, *o)));
-        let mut held: Vec<(EVersion, OsdId)> = ours.into_iter().chain(theirs).collect();
-        held.retain(|(v, _)| !v.is_zero());
+        // The prior version of a clone is one of its head.
+        let former = self.peers.known_copies(pg).filter(|(osd, info, _)| {
+            soid.is_head() && !self.actingbackfill.contains(osd) && *soid <= info.last_backfill
+        });
+        let former = former.filter_map(|(osd, ..)| Some((self.older_version_at(pg, osd, soid, need)?, osd)));
+        let mut held: Vec<_> = ours.into_iter().chain(theirs).chain(former).filter(|(v, _)| !v.is_zero()).collect();
         held.sort_by_key(|(v, _)| std::cmp::Reverse(*v));
-        let has_failed = pg.missing.get(soid).is_some_and(|item| pg.version_to_fetch(item.need) == item.have);
-        if has_failed && held.iter().any(|(_, osd)| *osd != pg.whoami) && pg.stored_version(env.store, soid).is_err() {
-            held.retain(|(_, osd)| *osd != pg.whoami);
-        }
-        held
+        let tried = pg.version_to_fetch(need);
+        let has_failed = |(v, osd): &(EVersion, OsdId)| {
+            tried != need && *v >= tried && (*osd != pg.whoami || pg.stored_version(env.store, soid).is_err())
+        };
+        let (failed, others): (Vec<_>, Vec<_>) = held.into_iter().partition(has_failed);
+        if others.is_empty() { failed } else { others }
     }
 
     /// A reverted object can also be fetched from copies that still hold the version that it was reverted to, if the

@@ -25,6 +25,8 @@ struct Needed {
     locations: SortedSet<OsdId>,
     /// Copies that turned out not to hold it.
     ruled_out: SortedSet<OsdId>,
+    /// An operator wants it reverted unless one of them can send it after all.
+    revert_if_unfound: bool,
 }
 
 impl Needed {
@@ -121,7 +123,21 @@ impl MissingLoc {
     pub fn add_location(&mut self, soid: &HObject, osd: OsdId) {
         if let Some(object) = self.objects.get_mut(soid) {
             self.counts.change(object, |object| object.locations.insert(osd));
+            object.revert_if_unfound = false;
         }
+    }
+
+    /// Makes the copies that were ruled out sources again, if they can be asked. Whether there are any.
+    pub fn retry_before_revert(&mut self, soid: &HObject, can_ask: impl Fn(OsdId) -> bool) -> bool {
+        let Some(object) = self.objects.get_mut(soid) else { return false };
+        self.counts.change(object, |o| o.locations.extend(o.ruled_out.iter().copied().filter(|osd| can_ask(*osd))));
+        object.revert_if_unfound = !object.is_unfound();
+        object.revert_if_unfound
+    }
+
+    /// Whether all of these have failed again.
+    pub fn take_due_revert(&mut self, soid: &HObject) -> bool {
+        self.objects.get_mut(soid).is_some_and(|o| o.is_unfound() && std::mem::take(&mut o.revert_if_unfound))
     }
 
     /// A copy turned out not to hold the object.

@@ -69,6 +69,17 @@ impl Primary {
         outsiders.filter(|(_, info, missing)| may_hold(pg, info, missing, soid, version)).map(|(osd, ..)| osd).collect()
     }
 
+    /// The version of an object on an OSD that has missed the write `need`, if the log tells.
+    pub(crate) fn older_version_at(&self, pg: &PgCopy, osd: OsdId, soid: &HObject, need: EVersion) -> Option<EVersion> {
+        let (info, missing) = match osd == pg.whoami {
+            true => (&pg.info, Some(&pg.missing)),
+            false => (self.peers.info.get(&osd)?, self.peers.missing.get(&osd)),
+        };
+        let newest = missing.and_then(|missing| missing.get(soid)).map_or(info.last_update, |item| item.have);
+        let prior = |version: &EVersion| pg.log.find(*version).map(|e| e.prior_version).filter(|v| v < version);
+        std::iter::successors(Some(need), prior).find(|v| *v <= newest).filter(|v| *v != need)
+    }
+
     /// Makes all known copies sources for the unfound objects that they may have and were not asked for yet. Whether there
     /// are any.
     pub(crate) fn locate_in_known_copies(&mut self, pg: &PgCopy) -> bool {
@@ -82,7 +93,7 @@ impl Primary {
 
 impl Peers {
     /// The other OSDs that are up and have told what they lack.
-    fn known_copies<'a>(&'a self, pg: &'a PgCopy) -> impl Iterator<Item = (OsdId, &'a PgInfo, &'a Missing)> {
+    pub(crate) fn known_copies<'a>(&'a self, pg: &'a PgCopy) -> impl Iterator<Item = (OsdId, &'a PgInfo, &'a Missing)> {
         let up = self.info.iter().filter(|(osd, _)| pg.map.is_up(**osd) && **osd != pg.whoami);
         up.filter_map(|(osd, info)| Some((*osd, info, self.missing.get(osd)?)))
     }

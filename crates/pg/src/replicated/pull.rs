@@ -104,7 +104,11 @@ impl Primary {
         }
         let is_bad = push.before_progress.first && self.is_bad_copy(pg, from, &push);
         if soid.is_snap() && self.may_have_old_head(pg, from, &soid) {
-            push.recovery_info.ss = pg.family(env, &soid);
+            let ours = pg.family(env, &soid);
+            // Our head may have been reverted to a time before the clone.
+            if ours.clone_snaps.contains_key(&soid.snap) {
+                push.recovery_info.ss = ours;
+            }
         }
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         // A repeated pull has two answers, and the second one may come during a later pull.
@@ -191,6 +195,7 @@ impl Primary {
         self.stop_transfer(pg, soid);
         self.missing_loc.remove_location(soid, from);
         self.give_up(pg, env, soid);
+        self.revert_after_retry(pg, env, soid);
         self.recover_awaited(pg, env);
     }
 

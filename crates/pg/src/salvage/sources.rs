@@ -41,13 +41,7 @@ impl Primary {
 
     /// The copy of an OSD that has missed writes, if the log tells what they changed.
     fn older_copy(&self, pg: &PgCopy, osd: OsdId, soid: &HObject, need: EVersion) -> Option<Source> {
-        let (info, missing) = match osd == pg.whoami {
-            true => (&pg.info, Some(&pg.missing)),
-            false => (self.peers.info.get(&osd)?, self.peers.missing.get(&osd)),
-        };
-        let newest = missing.and_then(|missing| missing.get(soid)).map_or(info.last_update, |item| item.have);
-        let prior = |version: &EVersion| pg.log.find(*version).map(|e| e.prior_version).filter(|v| v < version);
-        let version = std::iter::successors(Some(need), prior).find(|v| *v <= newest).filter(|v| *v != need)?;
+        let version = self.older_version_at(pg, osd, soid, need)?;
         let mut shared = IntervalSet::from_iter([(0, os::OBJECT_SIZE_MAX)]);
         shared.subtract(&changed_ranges(&pg.log, (soid, version), (soid, need))?);
         Some(Source { osd, soid: soid.clone(), version, shared: Some(shared) })
