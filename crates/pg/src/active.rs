@@ -465,6 +465,8 @@ impl Primary {
         }
         // Even if its log does not join ours: when asked for an object, it sends the right version or none.
         self.take_replica_log(pg, from, m);
+        // Its notification is ignored if that comes later.
+        self.note_if_stray(pg, env, from);
         let (Some(info), Some(missing)) = (self.peers.info.get(&from), self.peers.missing.get(&from)) else { return };
         let found = self.missing_loc.add_source(from, info, missing, pg.log.tail) | self.locate_in_known_copies(pg);
         if self.locate_reverted(pg) || found {

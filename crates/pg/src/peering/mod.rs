@@ -131,16 +131,21 @@ impl Primary {
         let is_new = self.peers.info.insert(from, info.clone()).is_none();
         self.peers.might_have_unfound.insert(from);
         pg.update_history(env, &info.history);
-        if !pg.is_up_member(from) && !pg.is_acting(from) {
-            self.peers.strays.insert(from);
-            if self.is_clean(pg) {
-                self.purge_strays(pg, env);
-            }
-        }
+        self.note_if_stray(pg, env, from);
         if is_new {
             env.out.push(crate::env::PgOutput::PeersChanged);
         }
         true
+    }
+
+    /// If an OSD with a copy is no member, it has to delete that as soon as the PG is clean.
+    pub(crate) fn note_if_stray(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
+        if !pg.is_up_member(osd) && !pg.is_acting(osd) {
+            self.peers.strays.insert(osd);
+            if self.is_clean(pg) {
+                self.purge_strays(pg, env);
+            }
+        }
     }
 
     pub(crate) fn on_notify(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, notify: PgNotify) {
