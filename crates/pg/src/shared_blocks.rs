@@ -18,6 +18,8 @@ use crate::old_copy::changed_ranges;
 
 /// How many older members of a family are searched for an object's blocks, and how many newer ones.
 const RELATIVES_MAX: usize = 32;
+/// The oldest clones are searched as well, since images are often rolled back to one of their first snapshots.
+const OLDEST_MAX: usize = 4;
 
 /// The members that may have blocks of an object, among those that the receiver `has`.
 pub(crate) fn relatives(set: &SnapSet, soid: &HObject, has: impl Fn(&HObject) -> bool) -> Vec<HObject> {
@@ -26,9 +28,18 @@ pub(crate) fn relatives(set: &SnapSet, soid: &HObject, has: impl Fn(&HObject) ->
         (0..at).rev().map(|i| (i, soid.with_snap(set.clones[i]))).filter(|(_, clone)| has(clone)).peekable();
     // Without a rollback, the nearest one has all that the object shares with older ones.
     let is_rolled_back = older.peek().is_some_and(|(nearest, _)| (*nearest..at).any(|i| may_be_rolled_back(set, i)));
-    let older = older.map(|(_, clone)| clone).take(if is_rolled_back { RELATIVES_MAX } else { 1 });
+    let older = older.map(|(_, clone)| clone);
+    let mut members = if is_rolled_back { nearest_and_oldest(older) } else { older.take(1).collect() };
     let newer = set.clones[at..].iter().chain(&[SNAP_HEAD]).filter(|snap| **snap > soid.snap);
-    older.chain(newer.map(|snap| soid.with_snap(*snap)).filter(&has).take(RELATIVES_MAX)).collect()
+    members.extend(newer.map(|snap| soid.with_snap(*snap)).filter(&has).take(RELATIVES_MAX));
+    members
+}
+
+/// Selects among older clones, of which the newest comes first.
+fn nearest_and_oldest(mut older: impl DoubleEndedIterator<Item = HObject>) -> Vec<HObject> {
+    let mut clones: Vec<HObject> = older.by_ref().take(RELATIVES_MAX).collect();
+    clones.extend(older.rev().take(OLDEST_MAX));
+    clones
 }
 
 /// Whether the head may have been rolled back past the clone with this index while that was the newest. Its overlap is then
@@ -124,7 +135,7 @@ impl PgCopy {
             // Our snapset is too old to show a rollback.
             let family = self.family(env, soid);
             let clones = family.clones.iter().rev().map(|snap| soid.with_snap(*snap));
-            (clones.filter(has).take(RELATIVES_MAX).collect(), Some(info.version))
+            (nearest_and_oldest(clones.filter(has)), Some(info.version))
         };
         let is_known = |member: &HObject| {
             member.is_head() || self.stored_version(env.store, member).is_ok_and(|stored| stored <= Some(last_known))
@@ -184,6 +195,6 @@ mod tests {
 
     #[test]
     fn the_search_does_not_grow_with_the_family() {
-        assert_eq!(searched(&[(0, 0); 1000], 500, |_| true).len(), 2 * RELATIVES_MAX);
+        assert_eq!(searched(&[(0, 0); 1000], 500, |_| true).len(), 2 * RELATIVES_MAX + OLDEST_MAX);
     }
 }

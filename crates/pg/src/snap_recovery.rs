@@ -236,6 +236,13 @@ impl Primary {
             return Some(newest);
         }
         // After a rollback, the rest may be in another clone.
+        if !pg.is_awaited(head) {
+            // Only our disk can tell which one, so we need them all.
+            let lacking = self.missing_loc.clones_of(head).map(|(clone, _)| clone);
+            if let Some(clone) = lacking.filter(|clone| pg.missing.contains(clone)).find(|clone| can_go_first(clone)) {
+                return Some(clone.clone());
+            }
+        }
         let mut rest = IntervalSet::from_iter([(0, u64::MAX)]);
         rest.subtract(&overlap);
         let shared = pg.shared_blocks(env, (&family, head), &rest, can_go_first);

@@ -108,6 +108,27 @@ fn backfill_keeps_blocks_shared() {
     check_space_after_absence(&short_log);
 }
 
+#[test]
+fn blocks_stay_shared_if_the_primary_and_a_replica_both_lack_them() {
+    for seed in crate::snapshots::seeds() {
+        let mut work = Workload::new(seed, &[]);
+        (0..4).for_each(|_| work.round());
+        for osd in [0, 1] {
+            work.cluster.kill_osd(osd);
+            work.cluster.wipe_osd(osd);
+        }
+        work.cluster.order(&serde_json::json!({"prefix": "osd set", "key": "norecover"}));
+        work.cluster.start_all();
+        work.cluster.wait_up(3);
+        work.cluster.run(30);
+        work.cluster.order(&serde_json::json!({"prefix": "osd unset", "key": "norecover"}));
+        work.cluster.wait_clean();
+        work.cluster.compare_replicas();
+        let blocks = [0, 1, 2].map(|osd| work.blocks_on(osd));
+        assert_eq!(blocks, [blocks[2]; 3], "SIM_SNAP_SEED={seed}");
+    }
+}
+
 /// From 4 KiB on, the store keeps a snapset as a base and a patch.
 #[test]
 fn large_snapsets_survive_power_failures_and_recovery() {
