@@ -205,6 +205,10 @@ impl Heartbeats {
         self.pingers = pingers;
     }
 
+    pub fn forget_peer(&mut self, osd: OsdId) {
+        self.peers.remove(&osd);
+    }
+
     /// Forgets all peers. While this OSD was down, they had no reason to answer it.
     pub fn forget(&mut self) {
         self.peers.clear();

@@ -139,6 +139,8 @@ impl Osd {
             let ended =
                 |osd: &OsdId| before.is_up(*osd) && (map.is_down(*osd) || map.up_from(*osd) != before.up_from(*osd));
             for osd in before.osds().filter(|osd| ended(osd) && *osd != self.setup.whoami) {
+                // A ping before the next tick would dial it again.
+                self.heartbeats.forget_peer(osd);
                 for (via, addrs) in addresses(before, osd) {
                     if !self.conns.values().any(|c| c.via == via && c.peer().addrs == addrs) {
                         cx.out.push(Output::ClosePeer { via, addrs });
@@ -181,5 +183,26 @@ impl Osd {
         if let Some(txn) = maps.trim(needed.min(self.cluster_maps.oldest)) {
             self.submit_own(cx, txn);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use osdmap::Incremental;
+
+    use crate::State;
+    use crate::testing::{learn, osd};
+
+    #[test]
+    fn an_osd_that_is_down_is_not_pinged_any_more() {
+        let (mut osd, store) = osd();
+        let state = std::mem::replace(&mut osd.state, State::Active);
+        osd.refresh_heartbeat_peers();
+        osd.state = state;
+        assert_eq!(osd.heartbeats.peers().len(), 1);
+        let map = osd.maps.as_ref().unwrap().current().clone();
+        let mut down = Incremental::after(&map);
+        down.mark_down(&map, 1);
+        assert_eq!(learn(osd, &store, down, 1).0.heartbeats.peers().len(), 0);
     }
 }
