@@ -222,6 +222,7 @@ def stores_that_are_read_only_can_be_checked_and_exported(t):
                     done = run([*read_only, c.osd(osd), c.binary, 'store', *command])
                     assert done.rc == 0, done
                 assert os.path.getsize(exported) > MIB
+            assert 'is read-only' in c.store('wipe', block, '--yes', rc=1).errors
             os.symlink(block, os.path.join(c.osd(0), 'block.db'))
             repair = c.store('repair', '--dir', c.osd(0), rc=1)
             assert 'wipe' not in repair.text + repair.errors, repair

@@ -56,7 +56,7 @@ pub enum OpenError {
     #[error(transparent)]
     Device(#[from] DeviceError),
     #[error("a device cannot be opened: {0}")]
-    Io(#[from] std::io::Error),
+    Io(std::io::Error),
     #[error(transparent)]
     Wal(#[from] WalError),
     #[error(transparent)]
@@ -85,6 +85,13 @@ pub enum OpenError {
     MissingSuperblock,
     #[error("recovery failed: {0}")]
     Recovery(String),
+}
+
+/// Not as its source, or a chain of errors would show it twice.
+impl From<std::io::Error> for OpenError {
+    fn from(e: std::io::Error) -> Self {
+        Self::Io(e)
+    }
 }
 
 /// A write or a sync failed. Whether transactions submitted since the last commit are durable is unknown.

@@ -12,8 +12,8 @@ use super::{place, scan};
 use crate::osd_folder::written_uuid;
 
 /// Corrects each link in an OSD's folder that does not lead to its store, if another device of this machine has it. Also
-/// restores lost links if the OSD `has_disk`, because it would begin an empty store without them. Others need not wait for the
-/// disks of this machine.
+/// restores lost links if the OSD `has_disk` or another link is left, because it would begin an empty store without them. Others
+/// need not wait for the disks of this machine.
 ///
 /// # Errors
 /// If a link cannot be replaced, several devices have its store, or none has that of a lost link.
@@ -29,6 +29,7 @@ fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>)
         let main = || store::identify(&data.join(Role::Block.link())).filter(|_| role != Role::Block);
         found.is_some_and(|found| !main().is_some_and(|main| main.uuid == found.uuid && found.is_outdated(&main)))
     };
+    let has_disk = has_disk || Role::ALL.iter().any(|role| data.join(role.link()).is_symlink());
     // The folder of an OSD without a disk is a link.
     let are_lost = has_disk && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
     for role in Role::ALL {
@@ -114,6 +115,18 @@ mod tests {
         assert_eq!(restored.expect("a device has it").expect("a link"), disks[0]);
         assert!(copied.as_ref().is_err_and(|why| why.contains("vda and") && why.contains("vdc have")), "{copied:?}");
         assert_eq!(missing.expect("nothing is changed").expect("a link"), disks[1]);
+    }
+
+    #[test]
+    fn the_link_to_a_faster_device_shows_that_the_main_one_is_missing() {
+        let data = std::env::temp_dir().join(format!("spirula-disk-unlinked-{}", std::process::id()));
+        fs::create_dir_all(&data).unwrap();
+        fs::write(data.join("uuid"), Uuid::from_random([1; 16]).to_string()).unwrap();
+        let without = relink_among(&data, false, &Vec::new);
+        std::os::unix::fs::symlink("vdb", data.join("block.wal")).unwrap();
+        let with = relink_among(&data, false, &Vec::new);
+        fs::remove_dir_all(&data).unwrap();
+        assert!(without.is_ok() && with.unwrap_err().to_string().contains("block is missing"));
     }
 
     #[test]

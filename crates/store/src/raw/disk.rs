@@ -53,10 +53,10 @@ pub fn open_for_reading(path: &Path) -> Result<File, DeviceError> {
 /// Opens a device for this process alone. The kernel refuses that (O_EXCL) while it is mounted, or part of a RAID or a
 /// logical volume; the lock is for files, and keeps udev from probing the device.
 pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), DeviceError> {
-    let failed = |e| match access != Access::Read && is_read_only(path) {
-        true => DeviceError::ReadOnly(path.display().to_string()),
-        false => DeviceError::new(path, e),
-    };
+    // Linux may refuse only the first write.
+    if access != Access::Read && is_read_only(path) {
+        return Err(DeviceError::ReadOnly(path.display().to_string()));
+    }
     let give_up = Instant::now() + DYING;
     loop {
         let opened = access.options().custom_flags(libc::O_EXCL).open(path);
@@ -71,7 +71,7 @@ pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), Dev
             Err(e) if e.kind() == ErrorKind::ResourceBusy => {
                 return Err(DeviceError::InUse(path.display().to_string()));
             }
-            Err(e) => return Err(failed(e)),
+            Err(e) => return Err(DeviceError::new(path, e)),
         }
     }
 }

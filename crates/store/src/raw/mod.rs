@@ -51,6 +51,8 @@ pub enum DeviceError {
     Missing(String),
     #[error("{0} is in use: it is mounted, part of a volume, or another process has it open")]
     InUse(String),
+    #[error("{0} is named twice: log and metadata need no device of their own")]
+    NamedTwice(String),
     #[error("{0} is read-only (`blockdev --getro`)")]
     ReadOnly(String),
     #[error("{0} is neither a block device nor a file")]
@@ -370,14 +372,17 @@ pub fn grow(dir: &Path) -> Result<u64, OpenError> {
 
 /// Creates a store on these devices, and links to them in `dir`, which must be locked.
 pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String, String>) -> Result<(), OpenError> {
-    for (_, path) in paths.all() {
+    let real = |path: &Path| path.canonicalize().ok();
+    for (i, (_, path)) in paths.all().enumerate() {
         check_is_no_own_link(dir, path)?;
+        if real(path).is_some() && paths.all().take(i).any(|(_, earlier)| real(earlier) == real(path)) {
+            return Err(DeviceError::NamedTwice(path.display().to_string()).into());
+        }
     }
     let disks = Disks::open(paths.all(), Access::Write)?;
     // The superblock of the main device is written last. If that device is only missing, the others hold data.
     let main = linked(dir).into_iter().find(|(role, _)| *role == Role::Block);
     let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));
-    let real = |path: &Path| path.canonicalize().ok();
     let begun = paths.all().filter(|(role, path)| real(path) == real(&dir.join(role.link())));
     disks.check_unused(uuid, was_interrupted, &begun.map(|(role, _)| role).collect::<Vec<_>>())?;
     for (role, _) in linked(dir) {

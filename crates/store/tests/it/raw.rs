@@ -132,6 +132,8 @@ fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
     assert!(refused(on(lab.path("osd.2.disk"))).contains("the store of osd.2 of cluster f"));
     assert!(refused(on(lab.device("small", 10 * MIB))).contains("needs at least"));
     assert!(refused(on(lab.path("none"))).contains("is the disk missing?"));
+    let twice = lab.device("twice", 64 * MIB);
+    assert!(refused(DevicePaths { db: Some(twice.clone()), ..on(twice) }).contains("is named twice"));
     assert!(refused(on(lab.0.clone())).contains("Is a directory"));
     assert!(lab.mkfs("osd.2", &on(lab.device("new", 64 * MIB))).unwrap_err().contains("already a store"));
     let folder = Store::mkfs(&lab.path("osd.2"), &Geometry::new(Uuid::default(), 64 * MIB), SortedMap::new());
