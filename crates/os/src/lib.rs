@@ -20,8 +20,8 @@ pub use coll::Coll;
 pub use compression::{Algorithm, Compression, CompressionMode, PoolCompression};
 pub use memstore::{ApplyError, MemStore};
 pub use read::{
-    BLOCK, CompressedSpace, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError, Statfs,
-    blocks_touched, prefix_end,
+    BLOCK, CompressedSpace, CompressionCounts, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace,
+    ReadError, Statfs, blocks_touched, prefix_end,
 };
 pub use read_through::{ColdStore, ReadThrough};
 pub use residency::{Access, AccessKind, Residency};

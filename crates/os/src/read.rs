@@ -127,6 +127,16 @@ pub struct CompressedSpace {
     pub compressed: u64,
     /// What it occupies on the disk.
     pub allocated: u64,
+    /// About what it would occupy without compression. Unlike in `original`, what clones share counts once.
+    pub allocated_if_plain: u64,
+}
+
+/// How many pieces of data a store has compressed since it was opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CompressionCounts {
+    pub kept: u64,
+    /// They were stored as they were, since too little was gained.
+    pub rejected: u64,
 }
 
 /// Synchronous reads that include all submitted transactions, committed or not. For metadata, omap and small data; use
@@ -216,6 +226,10 @@ pub trait ObjectRead {
 
     /// The space on the devices for metadata and log, if there are any.
     fn faster_devices(&self) -> FasterDevices;
+
+    fn compression_counts(&self) -> CompressionCounts {
+        CompressionCounts::default()
+    }
 
     /// The space used by each pool's data. Pools without data may be missing.
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace>;

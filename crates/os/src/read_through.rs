@@ -5,7 +5,9 @@ use denc::ByteStr;
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
-use crate::{Access, Coll, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Residency, Statfs};
+use crate::{
+    Access, Coll, CompressionCounts, FasterDevices, ObjectRead, ObjectStat, PoolSpace, ReadError, Residency, Statfs,
+};
 
 /// Who implements this has all of [`ObjectRead`].
 pub trait ReadThrough {
@@ -129,6 +131,10 @@ impl<T: ReadThrough> ObjectRead for T {
 
     fn statfs(&self) -> Statfs {
         self.below().statfs()
+    }
+
+    fn compression_counts(&self) -> CompressionCounts {
+        self.below().compression_counts()
     }
 
     fn faster_devices(&self) -> FasterDevices {

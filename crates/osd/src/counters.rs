@@ -59,10 +59,13 @@ impl Osd {
         let (wait, share) = self.recovery.throttle_figures();
         let recovery = Dump::obj().with("client_wait_undisturbed", wait).with("share_of_limits", share);
         let [commits, reads] = self.disk_latency.totals();
+        let compression = store.compression_counts();
         let of_store = Dump::obj()
             // One write and one read at a time are measured.
             .with("commit_lat", commits.dump())
             .with("read_lat", reads.dump())
+            .with("compress_success_count", compression.kept)
+            .with("compress_rejected_count", compression.rejected)
             .with("bluestore_allocated", s.allocated)
             .with("bluestore_stored", s.stored)
             .with("bluestore_compressed", s.compressed.compressed)

@@ -154,7 +154,7 @@ impl Osd {
         for (pool, PoolSpace { allocated, compressed, .. }) in store.space_by_pool() {
             // A new copy is compressed as the pool says now; if that depends on hints, perhaps not at all.
             let compresses = self.compression.get(&pool).is_some_and(|how| how.mode != CompressionMode::Passive);
-            let saved = compressed.original.saturating_sub(compressed.allocated);
+            let saved = compressed.allocated_if_plain.saturating_sub(compressed.allocated);
             let expands_by = if compresses { 0 } else { saved };
             sizes.entry(pool).or_default().on_disk = allocated + expands_by;
         }

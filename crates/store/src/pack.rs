@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread::Builder;
 
 use bytes::Bytes;
-use os::{Coll, Compression, OBJECT_SIZE_MAX, PoolCompression, Transaction, TxOp};
+use os::{Coll, Compression, CompressionCounts, OBJECT_SIZE_MAX, PoolCompression, Transaction, TxOp};
 use types::GHObject;
 
 use crate::compress::Compressor;
@@ -31,6 +31,7 @@ pub struct Packer {
     forbidden: AtomicBool,
     /// As many as were ever in use at once.
     compressors: Mutex<Vec<Compressor>>,
+    counts: Mutex<CompressionCounts>,
 }
 
 /// What could be compressed of one write.
@@ -65,6 +66,10 @@ impl Packer {
 
     pub fn is_allowed(&self) -> bool {
         !self.forbidden.load(Ordering::Relaxed)
+    }
+
+    pub fn counts(&self) -> CompressionCounts {
+        *self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn pools(&self) -> Arc<PoolCompression> {
@@ -117,6 +122,9 @@ impl Packer {
             extents.push(PackedExtent { first, at, extent });
         }
         compressors().push(compressor);
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.kept += extents.len() as u64;
+        counts.rejected += (pieces.len() - extents.len()) as u64;
         (packed, extents)
     }
 }

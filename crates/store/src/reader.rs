@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use denc::ByteStr;
 use os::{
-    Access, Coll, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError, ReadThrough, Residency, Statfs,
+    Access, Coll, CompressionCounts, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError,
+    ReadThrough, Residency, Statfs,
 };
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
@@ -72,6 +73,10 @@ impl ObjectRead for Reader {
 
     fn statfs(&self) -> Statfs {
         self.shared.statfs()
+    }
+
+    fn compression_counts(&self) -> CompressionCounts {
+        self.shared.packer.counts()
     }
 
     fn faster_devices(&self) -> FasterDevices {

@@ -127,12 +127,14 @@ impl Counts {
     fn space(self) -> PoolSpace {
         let bytes = |n: i64| n.max(0).cast_unsigned();
         let blocks = |n: i64| bytes(n) * BLOCK;
+        let unshared = (self.packed_places - self.packed_shared) as f64 / self.packed_places.max(1) as f64;
         PoolSpace {
             allocated: blocks(self.places - self.shared),
             stored: bytes(self.data * BLOCK.cast_signed() - self.slack),
             compressed: CompressedSpace {
                 original: blocks(self.packed_data),
                 compressed: bytes(self.packed_bytes),
+                allocated_if_plain: (blocks(self.packed_data) as f64 * unshared) as u64,
                 allocated: blocks(self.packed_places - self.packed_shared),
             },
         }

@@ -66,6 +66,14 @@ fn assert_sound(disk: &SimDisk, store: Store) {
 }
 
 #[test]
+fn pieces_are_counted_as_kept_or_rejected() {
+    let ((_disk, store), mut rng) = (new_store(), Rng(1));
+    let random: Bytes = (0..MIB / 4).map(|_| rng.next() as u8).collect();
+    change(&store, vec![write(0, 0, &text(1, MIB)), write(1, 0, &random)]);
+    assert_eq!(store.compression_counts(), os::CompressionCounts { kept: 16, rejected: 4 });
+}
+
+#[test]
 fn compressed_data_takes_less_space_and_reads_as_before() {
     for algorithm in Algorithm::ALL {
         let (disk, store) = new_store();
@@ -171,6 +179,7 @@ fn clones_share_extents_which_are_free_when_nobody_has_any_of_their_blocks() {
     let both = space(&store);
     assert_eq!((both.allocated, both.compressed.allocated), (alone.allocated, alone.compressed.allocated));
     assert_eq!((both.stored, both.compressed.original), (2 * MIB, 2 * MIB));
+    assert_eq!(both.compressed.allocated_if_plain, MIB);
     let page = text(2, BLOCK);
     change(&store, vec![write(0, 5 * BLOCK, &page)]);
     assert_eq!(space(&store).allocated, alone.allocated + BLOCK);
