@@ -10,8 +10,8 @@
 //! - [`AdminHandle`]: commands from within the process or from the admin socket.
 //! - [`Allocator`]: where the program's memory comes from.
 //!
-//! Each turn of the loop reads and handles everything that has arrived, commits all new transactions as a group
-//! (`group_commit` may let them wait for more), and writes to each connection once.
+//! Each turn of the loop reads and handles what has arrived, each client's requests for one time slice at most, commits all new
+//! transactions as a group (`group_commit` may let them wait for more), and writes to each connection once.
 
 // A few modules allow it, and explain each use.
 #![deny(unsafe_code)]
