@@ -542,7 +542,7 @@ impl Cluster {
             for pg in (0..plan.pg_num).map(|seed| PgId::new(*pool, seed)) {
                 let acting = map.pg_to_up_acting(pg).acting;
                 assert_eq!(acting.len(), usize::from(plan.size), "PG {pg} is on {acting:?} only");
-                // A scrub may be recording a digest.
+                // A scrub may be recording a digest, or the balancer may just have moved the PG.
                 let hosts: Vec<HostId> = acting.iter().map(|osd| self.osds[*osd as usize]).collect();
                 self.world.run_while(Duration::from_secs(10), |world| replicas::are_level(world, pg.into(), &hosts));
                 for osd in &acting[1..] {

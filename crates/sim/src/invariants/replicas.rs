@@ -50,8 +50,11 @@ impl Invariant for Replicas {
 
 /// Whether the copies of a PG on these hosts have applied the same writes.
 pub fn are_level(world: &World, id: SpgId, hosts: &[HostId]) -> bool {
-    let last = |host: &HostId| Some(world.osd(*host)?.pgs().find(|pg| pg.id() == id)?.info().last_update);
-    hosts.iter().all(|host| last(host) == last(&hosts[0]))
+    let last = |host: &HostId| {
+        let pg = world.osd(*host)?.pgs().find(|pg| pg.id() == id)?;
+        pg.missing_objects().next().is_none().then_some(pg.info().last_update)
+    };
+    hosts.iter().all(|host| last(host).is_some() && last(host) == last(&hosts[0]))
 }
 
 /// Panics if two copies of a PG differ, or one cannot be read.
