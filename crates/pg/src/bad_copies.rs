@@ -116,6 +116,16 @@ impl Primary {
         true
     }
 
+    /// Whether recovery still has to send our unreadable copy to a member. That may need only its readable parts, which makes a
+    /// good copy; otherwise the object becomes unfound. Either way, clients should wait and not get an error.
+    pub(crate) fn is_left_to_recovery(&self, pg: &PgCopy, soid: &HObject) -> bool {
+        let repairs = &self.scrub.repairs;
+        self.missing_loc.needs(soid).is_some()
+            && self.replicas_lacking(pg, soid).iter().any(|osd| pg.is_acting(*osd))
+            && !repairs.is_repairing(soid)
+            && !repairs.is_unrecoverable(soid)
+    }
+
     /// The version that should replace our unreadable copy, or 0 if nothing here tells it.
     pub(crate) fn needed_version(&self, pg: &mut PgCopy, env: &Env, soid: &HObject) -> EVersion {
         let needed = self.missing_loc.needs(soid).map(|item| item.need);
