@@ -64,14 +64,22 @@ impl Primary {
             let why = "an OSD outside the acting set may have unfound objects, try again when recovery has asked it";
             return Err((EAGAIN, why.into()));
         }
+        let mut retried = 0;
         for soid in unfound {
-            if how == Lost::Delete || !(self.keep_readable_copy(pg, env, &soid) || self.retry_sources(pg, &soid)) {
-                self.give_up_object(pg, env, soid, how);
+            match how {
+                Lost::Revert if self.keep_readable_copy(pg, env, &soid) => (),
+                Lost::Revert if self.retry_sources(pg, &soid) => retried += 1,
+                _ => self.give_up_object(pg, env, soid, how),
             }
         }
         self.resume(pg, env);
         pg.stat_changed(env);
-        let text = format!("pg has {count} objects unfound and apparently lost marking");
+        let mut text = format!("pg has {count} objects unfound and apparently lost marking");
+        if retried > 0 {
+            text = format!(
+                "{text}; trying to read {retried} again first: repeat the command if any are unfound afterwards"
+            );
+        }
         env.cluster_log(Level::Info, format!("{} {text}", pg.id.pgid));
         Ok(text)
     }
@@ -103,6 +111,7 @@ impl Primary {
     /// A source could not send an object. Completes the operator's revert if that was the last attempt.
     pub(crate) fn revert_after_retry(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         if self.missing_loc.take_due_revert(soid) && self.unfound_are_lost(pg) && self.check_no_salvage().is_ok() {
+            env.cluster_log(Level::Info, format!("{} {soid} still cannot be read, and is given up", pg.id.pgid));
             self.give_up_object(pg, env, soid.clone(), Lost::Revert);
             self.resume(pg, env);
         }
@@ -144,12 +153,8 @@ impl Primary {
         }
         self.missing_loc.recovered(&soid);
         self.missing_loc.add_active_missing(&pg.missing.only(&soid));
-        for (have, osd) in holders.iter().filter(|(v, _)| Some(*v) == back_to) {
-            // So that a former member is asked for its older version, too.
-            if let Some(missing) = self.peers.missing.get_mut(osd).filter(|_| !self.actingbackfill.contains(osd)) {
-                missing.add(&soid, version, *have, false);
-            }
-            self.missing_loc.add_location(&soid, *osd);
+        for (have, osd) in holders.into_iter().filter(|(v, _)| Some(*v) == back_to) {
+            self.add_older_source(&soid, osd, version, have);
         }
         let deleted = i64::from(back_to.is_none());
         let stats = ObjectStatSum {
@@ -164,35 +169,56 @@ impl Primary {
     }
 
     /// The older copies of an unfound object, newest first (Ceph: `pick_newest_available`). Those to which a revert has failed
-    /// count only if there are no others.
+    /// count only if there are no others, and only on members: what a former member has is partly a guess.
     fn newest_held(&self, pg: &PgCopy, env: &Env, soid: &HObject, need: EVersion) -> Vec<(EVersion, OsdId)> {
         let ours = pg.missing.get(soid).map(|i| (i.have, pg.whoami));
         let theirs = self.actingbackfill.iter().filter_map(|o| Some((self.peers.missing.get(o)?.get(soid)?.have, *o)));
-        // The prior version of a clone is one of its head.
-        let former = self.peers.known_copies(pg).filter(|(osd, info, _)| {
-            soid.is_head() && !self.actingbackfill.contains(osd) && *soid <= info.last_backfill
-        });
-        let former = former.filter_map(|(osd, ..)| Some((self.older_version_at(pg, osd, soid, need)?, osd)));
+        let former = self.held_by_former_members(pg, soid, need);
         let mut held: Vec<_> = ours.into_iter().chain(theirs).chain(former).filter(|(v, _)| !v.is_zero()).collect();
         held.sort_by_key(|(v, _)| std::cmp::Reverse(*v));
         let tried = pg.version_to_fetch(need);
         let has_failed = |(v, osd): &(EVersion, OsdId)| {
             tried != need && *v >= tried && (*osd != pg.whoami || pg.stored_version(env.store, soid).is_err())
         };
-        let (failed, others): (Vec<_>, Vec<_>) = held.into_iter().partition(has_failed);
+        let (mut failed, others): (Vec<_>, Vec<_>) = held.into_iter().partition(has_failed);
+        failed.retain(|(_, osd)| self.actingbackfill.contains(osd));
         if others.is_empty() { failed } else { others }
+    }
+
+    /// Only for heads, because the prior version of a clone is one of its head.
+    fn held_by_former_members(&self, pg: &PgCopy, soid: &HObject, need: EVersion) -> Vec<(EVersion, OsdId)> {
+        let former = self.peers.known_copies(pg).filter(|(osd, info, _)| {
+            soid.is_head() && !self.actingbackfill.contains(osd) && *soid <= info.last_backfill
+        });
+        let held = former.filter_map(|(osd, _, missing)| {
+            let recorded = missing.get(soid).filter(|item| item.need == need).map(|item| item.have);
+            Some((recorded.or_else(|| self.older_version_at(pg, osd, soid, need))?, osd))
+        });
+        held.collect()
+    }
+
+    /// Makes an OSD that has the version `have` a source for the revert `need`.
+    fn add_older_source(&mut self, soid: &HObject, osd: OsdId, need: EVersion, have: EVersion) {
+        // A pull asks for the older version only where the object is missing.
+        if let Some(missing) = self.peers.missing.get_mut(&osd).filter(|_| !self.actingbackfill.contains(&osd)) {
+            missing.add(soid, need, have, false);
+        }
+        self.missing_loc.add_location(soid, osd);
     }
 
     /// A reverted object can also be fetched from copies that still hold the version that it was reverted to, if the
     /// members changed before the revert was carried out (Ceph: `recover_primary`). Whether there are any.
     pub(crate) fn locate_reverted(&mut self, pg: &PgCopy) -> bool {
         let needs = self.missing_loc.all().map(|(soid, item)| (soid, item.need, pg.version_to_fetch(item.need)));
-        let reverted: Vec<(HObject, EVersion)> = needs
+        let reverted: Vec<(HObject, EVersion, EVersion)> = needs
             .filter(|(_, need, back_to)| need != back_to)
-            .map(|(soid, _, back_to)| (soid.clone(), back_to))
+            .map(|(soid, need, back_to)| (soid.clone(), need, back_to))
             .collect();
         let mut found = false;
-        for (soid, back_to) in reverted {
+        for (soid, need, back_to) in reverted {
+            for (_, osd) in self.held_by_former_members(pg, &soid, need).into_iter().filter(|(v, _)| *v == back_to) {
+                self.add_older_source(&soid, osd, need, back_to);
+            }
             let theirs = self.peers.missing.iter().map(|(osd, missing)| (*osd, missing));
             for (osd, missing) in theirs.chain([(pg.whoami, &pg.missing)]) {
                 if missing.get(&soid).is_some_and(|item| item.have == back_to) {

@@ -115,6 +115,7 @@ impl MissingLoc {
         if self.counts.by_locations.keys().flatten().any(|osd| gone(*osd)) {
             for object in self.objects.values_mut() {
                 self.counts.change(object, |object| object.locations.retain(|osd| !gone(*osd)));
+                object.revert_if_unfound &= !object.is_unfound();
             }
         }
     }
