@@ -8,8 +8,8 @@
 //! Four rules keep one client from blocking the others:
 //! - Room is reserved for one message at a time, so a client with much to send queues again for each.
 //! - A client that does not read its replies has none of its requests read until it does.
-//! - Unread replies have an allowance of their own, and only the excess counts against the room. Once half of it is used,
-//!   each client may leave less unread.
+//! - Unread replies and messages that arrive slowly have an allowance of their own, and only the excess counts against the
+//!   room. Once half of it is used, each client may leave less unread.
 //! - A client that transfers nothing for a while, in either direction, does not count against the others' room.
 
 use std::collections::VecDeque;
@@ -37,31 +37,30 @@ impl Default for Limits {
 /// The smallest size assumed for a queued client's next message.
 pub(crate) const MESSAGE_MIN: u64 = 16 << 10;
 
-/// The allowance for the unread replies of all clients, as a multiple of [`Limits::unsent`].
-const ALL_UNSENT_FACTOR: u64 = 8;
+/// The allowance for what waits for slow clients, as a multiple of [`Limits::unsent`].
+const ALLOWANCE_FACTOR: u64 = 8;
 /// How much lower that limit is while half of the allowance is used.
 const SCARCE_DIVISOR: u64 = 8;
 
-/// The sums of the claims of clients that have not stalled.
-#[derive(Debug, Default)]
+/// Clients are checked this many times within [`Limits::stalled`]. A message that takes as long as one such period is slow.
+const CHECKS: u32 = 4;
+
+/// What one client takes, or all together.
+#[derive(Debug, Clone, Copy, Default)]
 struct Claimed {
-    incoming: u64,
-    unsent: u64,
+    of_room: u64,
+    of_allowance: u64,
 }
 
 impl Claimed {
-    fn add(&mut self, claim: &Claim) {
-        if !claim.stalled {
-            self.incoming += claim.incoming;
-            self.unsent += claim.unsent;
-        }
+    fn add(&mut self, other: Self) {
+        self.of_room += other.of_room;
+        self.of_allowance += other.of_allowance;
     }
 
-    fn remove(&mut self, claim: &Claim) {
-        if !claim.stalled {
-            self.incoming -= claim.incoming;
-            self.unsent -= claim.unsent;
-        }
+    fn remove(&mut self, other: Self) {
+        self.of_room -= other.of_room;
+        self.of_allowance -= other.of_allowance;
     }
 }
 
@@ -70,6 +69,9 @@ impl Claimed {
 struct Claim {
     /// The length of the message that is being received.
     incoming: u64,
+    /// When room was reserved for it.
+    reserved_at: Duration,
+    is_slow: bool,
     /// Bytes of replies that the client has not read.
     unsent: u64,
     moved_at: Duration,
@@ -84,6 +86,20 @@ struct Claim {
 }
 
 impl Claim {
+    fn counts(&self) -> Claimed {
+        match (self.stalled, self.is_slow) {
+            (true, _) => Claimed::default(),
+            (false, true) => Claimed { of_room: 0, of_allowance: self.incoming + self.unsent },
+            (false, false) => Claimed { of_room: self.incoming, of_allowance: self.unsent },
+        }
+    }
+
+    fn reserve(&mut self, now: Duration, bytes: u64) {
+        if bytes != self.incoming {
+            (self.incoming, self.reserved_at, self.is_slow) = (bytes, now, false);
+        }
+    }
+
     fn is_over(&self) -> bool {
         self.incoming == 0 && self.unsent == 0 && self.wants.is_none() && !self.is_behind && !self.has_turn
     }
@@ -119,26 +135,26 @@ impl Flow {
         self.queue.is_empty() && self.caught_up.is_empty()
     }
 
-    /// When to check whether a client has stalled.
+    /// When to check whether a client is slow or has stalled.
     pub fn next_deadline(&self) -> Option<Duration> {
         (!self.queue.is_empty()).then_some(self.next_stall_check)
     }
 
     fn room_taken(&self) -> u64 {
-        self.claimed.incoming + self.claimed.unsent.saturating_sub(ALL_UNSENT_FACTOR * self.limits.unsent)
+        self.claimed.of_room + self.claimed.of_allowance.saturating_sub(ALLOWANCE_FACTOR * self.limits.unsent)
     }
 
     /// How much a client may leave unread at the moment.
     fn unsent_max(&self) -> u64 {
-        let is_scarce = self.claimed.unsent > ALL_UNSENT_FACTOR * self.limits.unsent / 2;
+        let is_scarce = self.claimed.of_allowance > ALLOWANCE_FACTOR * self.limits.unsent / 2;
         if is_scarce { self.limits.unsent / SCARCE_DIVISOR } else { self.limits.unsent }
     }
 
     fn update(&mut self, link: LinkId, change: impl FnOnce(&mut Claim)) {
         let claim = self.claims.entry(link).or_default();
-        self.claimed.remove(claim);
+        self.claimed.remove(claim.counts());
         change(claim);
-        self.claimed.add(claim);
+        self.claimed.add(claim.counts());
         if claim.is_over() {
             self.claims.remove(&link);
         }
@@ -157,16 +173,17 @@ impl Flow {
         }
         let claim = self.claims.get(&link);
         let has_turn = claim.is_some_and(|c| c.has_turn);
-        let reserved = claim.map_or(0, |c| if c.stalled { 0 } else { c.incoming });
+        let reserved = claim.map_or(0, |c| c.counts().of_room);
         let goes_on = if frame == 0 { has_turn } else { claim.is_some_and(|c| c.incoming >= frame) };
         let fits = goes_on || (self.queue.is_empty() || has_turn) && self.has_room(frame, reserved, room);
         self.update(link, |c| {
-            (c.incoming, c.wants) = if fits { (frame, None) } else { (0, Some(frame.max(MESSAGE_MIN))) };
+            c.reserve(now, if fits { frame } else { 0 });
+            c.wants = (!fits).then_some(frame.max(MESSAGE_MIN));
             (c.has_turn, c.stalled, c.moved_at) = (has_turn && fits && frame == 0, false, now);
         });
         if !fits {
             if self.queue.is_empty() {
-                self.next_stall_check = now + self.limits.stalled;
+                self.next_stall_check = now + self.limits.stalled / CHECKS;
             }
             if has_turn {
                 self.queue.push_front(link);
@@ -234,24 +251,29 @@ impl Flow {
                 return None;
             }
             self.queue.pop_front();
-            self.update(link, |c| (c.incoming, c.wants, c.has_turn, c.moved_at) = (wants, None, true, now));
+            self.update(link, |c| {
+                c.reserve(now, wants);
+                (c.wants, c.has_turn, c.moved_at) = (None, true, now);
+            });
             return Some(link);
         }
         None
     }
 
     fn check_for_stalled(&mut self, now: Duration) {
-        self.next_stall_check = now + self.limits.stalled;
-        for claim in self.claims.values_mut().filter(|c| !c.stalled && c.moved_at + self.limits.stalled <= now) {
-            self.claimed.remove(claim);
-            claim.stalled = true;
+        self.next_stall_check = now + self.limits.stalled / CHECKS;
+        for claim in self.claims.values_mut() {
+            self.claimed.remove(claim.counts());
+            claim.stalled |= claim.moved_at + self.limits.stalled <= now;
+            claim.is_slow = claim.reserved_at + self.limits.stalled / CHECKS <= now;
+            self.claimed.add(claim.counts());
         }
     }
 
     /// The socket was closed.
     pub fn forget(&mut self, link: LinkId) {
         if let Some(claim) = self.claims.remove(&link) {
-            self.claimed.remove(&claim);
+            self.claimed.remove(claim.counts());
             self.caught_up.retain(|l| *l != link);
         }
     }
@@ -350,12 +372,25 @@ mod tests {
     }
 
     #[test]
+    fn a_message_that_arrives_slowly_keeps_others_waiting_only_for_a_moment() {
+        let (mut flow, room) = (Flow::new(Limits::default()), 64 * MIB);
+        assert!(flow.may_read(at(0), A, room, 0, room));
+        assert!(!flow.may_read(at(10), B, 0, 0, room));
+        assert!(flow.may_read(at(200), A, room, 0, room));
+        assert_eq!([200, 260].map(|ms| flow.resume(at(ms), room)), [None, Some(B)]);
+        // The allowance does not hold two of them.
+        assert!(flow.may_read(at(260), B, room, 0, room));
+        assert!(!flow.may_read(at(260), C, 0, 0, room));
+        assert_eq!(flow.resume(at(900), room), None);
+    }
+
+    #[test]
     fn a_client_that_transfers_nothing_does_not_keep_others_waiting() {
         let mut flow = Flow::new(Limits::default());
         flow.wrote(at(0), A, ALLOWANCE + 8 * MIB);
         assert!(!flow.may_read(at(500), B, 0, 0, 8 * MIB));
         assert_eq!(flow.resume(at(900), 8 * MIB), None);
-        assert_eq!(flow.next_deadline(), Some(at(1_500)));
+        assert_eq!(flow.next_deadline(), Some(at(1_150)));
         assert_eq!(flow.resume(at(1_500), 8 * MIB), Some(B));
         assert!(flow.may_read(at(1_500), B, 0, 0, 8 * MIB));
         // It counts again as soon as it transfers something.
