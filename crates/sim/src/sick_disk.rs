@@ -100,10 +100,7 @@ impl SickDisk {
 
     /// Whether a primary lacks an object of which no disk has a readable copy.
     fn has_lost_last_copy(c: &Cluster) -> bool {
-        led(c).any(|pg| {
-            let is_anywhere = |soid, need| c.osds.iter().any(|h| has(c.world.disk(*h).reader(), soid, need));
-            pg.unfound().any(|(soid, need)| !is_anywhere(soid, need))
-        })
+        unfound(c).any(|(soid, need)| !c.osds.iter().any(|h| has(c.world.disk(*h).reader(), soid, need)))
     }
 
     /// Repairs PGs until all their objects are readable. False if that is impossible.
@@ -119,7 +116,7 @@ impl SickDisk {
                 return true;
             }
             // With its info, an object may have lost its version, and then an OSD that was away cannot be trusted to have it.
-            let lacks_version = led(c).any(|pg| pg.unfound().any(|(_, need)| need.is_zero()));
+            let lacks_version = unfound(c).any(|(_, need)| need.is_zero());
             if lacks_version || self.victims == Victims::Any && Self::has_lost_last_copy(c) {
                 return false;
             }
@@ -143,6 +140,11 @@ fn old_data(n: u8) -> Bytes {
 /// The PGs that take writes, on their primaries.
 pub(crate) fn led(c: &Cluster) -> impl Iterator<Item = &Pg> {
     c.world.osds().flat_map(|(_, osd)| osd.pgs()).filter(|pg| pg.may_write())
+}
+
+/// The unfound objects and their versions, also in PGs that have too few members to take writes.
+fn unfound(c: &Cluster) -> impl Iterator<Item = (&HObject, EVersion)> {
+    c.world.osds().flat_map(|(_, osd)| osd.pgs()).flat_map(Pg::unfound)
 }
 
 /// Whether a store has a readable copy of this version of an object.
