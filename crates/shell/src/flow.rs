@@ -262,6 +262,7 @@ impl Flow {
 
     fn check_for_stalled(&mut self, now: Duration) {
         self.next_stall_check = now + self.limits.stalled / CHECKS;
+        #[allow(clippy::iter_over_hash_type, reason = "sums do not depend on the order")]
         for claim in self.claims.values_mut() {
             self.claimed.remove(claim.counts());
             claim.stalled |= claim.moved_at + self.limits.stalled <= now;
