@@ -70,7 +70,8 @@ pub fn run(dir: &ClusterDir, daemon: &Daemon) -> Result<i32> {
 const FOUNDERS: &str = "founders";
 /// The size of a monitor's store, in a sparse file.
 const MON_STORE_BYTES: u64 = 4 << 30;
-/// How many threads of an OSD compress a large write. A host has several OSDs, which share its cores.
+/// How many writes an OSD compresses at once, and how many threads share a large one. A host has several OSDs, which
+/// share its cores.
 const COMPRESSION_THREADS_MAX: usize = 4;
 
 /// The configured size of an OSD.
@@ -424,9 +425,14 @@ fn run_osd(dir: &ClusterDir, daemon: &Daemon, id: i32) -> Result<i32> {
         admin: Some(admin),
         admin_socket: Some(dir.socket(daemon)),
         workers,
+        compression_threads: compression_threads(),
         ..RuntimeConfig::new(EntityName::osd(id), id.to_string(), identity)
     };
     run_node(node, endpoints, disk, queue, config)
+}
+
+fn compression_threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).min(COMPRESSION_THREADS_MAX)
 }
 
 /// What measures the network from and to this daemon's addresses.
@@ -458,8 +464,7 @@ fn open_store(
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);
-        options.compression_threads =
-            std::thread::available_parallelism().map_or(1, usize::from).min(COMPRESSION_THREADS_MAX);
+        options.compression_threads = compression_threads();
     }
     StoreDisk::open(&path, options).map_err(explain)
 }

@@ -19,6 +19,10 @@ macro_rules! leave_to {
             self.$inner.accesses(store, msg)
         }
 
+        fn payloads(&self, msg: &messages::Message) -> Vec<os::Payload> {
+            self.$inner.payloads(msg)
+        }
+
         fn protection(&self) -> auth::Protection {
             self.$inner.protection()
         }

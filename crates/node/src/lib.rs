@@ -23,7 +23,7 @@ use std::time::Duration;
 use auth::{CryptoKey, Protection};
 use bytes::Bytes;
 use messages::Message;
-use os::{Access, Coll, ObjectRead, PoolCompression, ReadError, Transaction};
+use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, Transaction};
 use types::options::Config;
 use types::{EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
 
@@ -379,6 +379,11 @@ pub trait Node {
         Vec::new()
     }
 
+    /// The data in this message that is worth compressing on another thread before the node handles it.
+    fn payloads(&self, _msg: &Message) -> Vec<Payload> {
+        Vec::new()
+    }
+
     /// How much is to be logged from now on.
     fn logging(&self) -> Logging {
         Logging::default()
@@ -409,6 +414,10 @@ impl<N: Node + ?Sized> Node for Box<N> {
 
     fn accesses(&self, store: &dyn ObjectRead, msg: &Message) -> Vec<Access> {
         (**self).accesses(store, msg)
+    }
+
+    fn payloads(&self, msg: &Message) -> Vec<Payload> {
+        (**self).payloads(msg)
     }
 
     fn logging(&self) -> Logging {

@@ -1,7 +1,10 @@
 //! How a pool's data is compressed: its `compression_*` options, or else `bluestore_compression_*`.
 
+use bytes::Bytes;
 use sorted::SortedMap;
-use types::{PoolId, alloc_hint};
+use types::{GHObject, PoolId, alloc_hint};
+
+use crate::Coll;
 
 /// Which data is compressed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,6 +77,18 @@ pub struct Compression {
 
 /// The pools whose data may be compressed.
 pub type PoolCompression = SortedMap<PoolId, Compression>;
+
+/// Data that is about to be written, so that a store can compress it beforehand. The store recognises it by its address.
+/// If the write turns out differently, that costs time and changes no result.
+#[derive(Debug)]
+pub struct Payload {
+    pub coll: Coll,
+    pub oid: GHObject,
+    pub off: u64,
+    pub data: Bytes,
+    /// The object's allocation hints, if the write sets them.
+    pub hints: Option<u32>,
+}
 
 impl Compression {
     /// The size of the pieces in which an object with these allocation hints is compressed; `None` if it is not (Ceph:

@@ -17,7 +17,7 @@ mod transaction;
 mod wire;
 
 pub use coll::Coll;
-pub use compression::{Algorithm, Compression, CompressionMode, PoolCompression};
+pub use compression::{Algorithm, Compression, CompressionMode, Payload, PoolCompression};
 pub use memstore::{ApplyError, MemStore};
 pub use read::{
     BLOCK, CompressedSpace, CompressionCounts, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace,

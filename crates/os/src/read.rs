@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use denc::ByteStr;
 use sorted::SortedMap;
@@ -131,12 +133,17 @@ pub struct CompressedSpace {
     pub allocated_if_plain: u64,
 }
 
-/// How many pieces of data a store has compressed since it was opened.
+/// How many pieces of data a store has compressed and decompressed since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CompressionCounts {
     pub kept: u64,
     /// They were stored as they were, since too little was gained.
     pub rejected: u64,
+    /// Of both kinds, those that were compressed while their transaction was submitted, not beforehand.
+    pub inline: u64,
+    pub compress_time: Duration,
+    pub decompressed: u64,
+    pub decompress_time: Duration,
 }
 
 /// Synchronous reads that include all submitted transactions, committed or not. For metadata, omap and small data; use

@@ -64,6 +64,12 @@ impl Osd {
             // One write and one read at a time are measured.
             .with("commit_lat", commits.dump())
             .with("read_lat", reads.dump())
+            .with(
+                "compress_lat",
+                pg::Latency::new(compression.kept + compression.rejected, compression.compress_time).dump(),
+            )
+            .with("decompress_lat", pg::Latency::new(compression.decompressed, compression.decompress_time).dump())
+            .with("compress_inline_count", compression.inline)
             .with("compress_success_count", compression.kept)
             .with("compress_rejected_count", compression.rejected)
             .with("bluestore_allocated", s.allocated)

@@ -67,7 +67,7 @@ use maps::Maps;
 use messages::Message;
 use monclient::{MonAddr, MonClient};
 use node::{ConnId, Input, Listening, Logging, Node, Now, OpenFiles, Output, Timers, Token};
-use os::{Access, ObjectRead};
+use os::{Access, ObjectRead, Payload};
 use pg::scrub::ScrubSlots;
 use pg::track::Tracker;
 use pg::{Pg, PgConfig, PgOutput, Refusals, Tokens};
@@ -418,6 +418,10 @@ impl Node for Osd {
 
     fn accesses(&self, store: &dyn ObjectRead, msg: &Message) -> Vec<Access> {
         pg::accesses(store, &self.pg_cfg, msg)
+    }
+
+    fn payloads(&self, msg: &Message) -> Vec<Payload> {
+        pg::payloads(&self.compression, msg)
     }
 
     fn logging(&self) -> Logging {

@@ -21,6 +21,10 @@ pub struct Latency {
 }
 
 impl Latency {
+    pub fn new(count: u64, sum: Duration) -> Self {
+        Self { count, sum }
+    }
+
     pub fn add(&mut self, took: Duration) {
         self.count += 1;
         self.sum += took;

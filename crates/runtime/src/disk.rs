@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, MemStore, ObjectRead, PoolCompression, ReadError, Transaction};
+use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, Transaction};
 use store::ReadRequest;
 use tokio::sync::mpsc;
 use types::GHObject;
@@ -121,6 +121,9 @@ pub trait BulkRead: Send + Sync {
 
     /// Reads what [`os::Residency::would_wait`] is about.
     fn prefetch(&self, _accesses: &[Access]) {}
+
+    /// Compresses data that is about to be submitted.
+    fn precompress(&self, _payloads: &Arc<[Payload]>) {}
 }
 
 /// A disk in memory, which loses everything at the end: for clients, which store nothing, and for tests.

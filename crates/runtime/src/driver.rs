@@ -15,7 +15,6 @@ use node::{Input, Node, Now};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
 use store::ReadRequest;
 use tokio::net::TcpStream;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use types::{UTime, error_chain};
 
@@ -34,10 +33,12 @@ use crate::workers::Workers;
 
 mod control;
 mod links;
+mod prefetch;
 mod reads;
 
 use control::Control;
 use links::make_addresses;
+pub(crate) use prefetch::Pools;
 use reads::ReadsEvent;
 
 /// How often, and for how long, a node may continue by itself before sockets are served.
@@ -77,7 +78,7 @@ pub(crate) struct Driver<N, D> {
     shell: Shell<N>,
     disk: D,
     bulk: Arc<dyn BulkRead>,
-    prefetch_threads: Handle,
+    pools: Pools,
     reads_event: ReadsEvent,
     /// One for each address, if the node listens there.
     acceptors: Vec<Option<Acceptor>>,
@@ -117,7 +118,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         endpoints: Endpoints,
         disk: D,
         completions: CompletionQueue,
-        prefetch_threads: Handle,
+        pools: Pools,
         mut config: RuntimeConfig,
     ) -> anyhow::Result<Self> {
         let ready = Arc::new(Ready::default());
@@ -131,7 +132,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         Ok(Self {
             shell,
             bulk,
-            prefetch_threads,
+            pools,
             reads_event: ReadsEvent::of(&disk),
             disk,
             acceptors,
@@ -386,6 +387,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 self.read(ReadRequest { token: token.0, coll, oid, off, len }, fresh);
             }
             Effect::Prefetch { id, accesses } => self.prefetch(id, accesses),
+            Effect::Precompress { id, payloads } => self.precompress(id, payloads),
             Effect::Dial { link, addr } => self.dial(link, addr),
             Effect::Hangup { link, unsent } => self.sockets.hang_up(link, unsent),
             Effect::Lend { link, worker, lent } => {

@@ -10,7 +10,7 @@ use types::EntityName;
 
 use crate::admin::AdminQueue;
 use crate::disk::{CompletionQueue, Disk};
-use crate::driver::Driver;
+use crate::driver::{Driver, Pools};
 use crate::net::Endpoints;
 
 /// How to run a node.
@@ -29,6 +29,8 @@ pub struct RuntimeConfig {
     pub admin: Option<AdminQueue>,
     /// The maximum number of concurrent reads of data, and that of prefetches.
     pub read_threads: usize,
+    /// The maximum number of messages whose data is compressed at once.
+    pub compression_threads: usize,
     /// How many threads serve the sockets of clients beside the node's own. With 0, that does it all.
     pub workers: usize,
     /// Limits for each client.
@@ -47,6 +49,7 @@ impl RuntimeConfig {
             admin_socket: None,
             admin: None,
             read_threads: 8,
+            compression_threads: 1,
             workers: 0,
             limits: Limits::default(),
             handle_signals: true,
@@ -75,24 +78,30 @@ pub fn run_node<N: Node + Send + 'static, D: Disk + Send + 'static>(
     completions: CompletionQueue,
     config: RuntimeConfig,
 ) -> anyhow::Result<i32> {
-    let with_threads = |name: &str| {
+    let with_threads = |name: &str, count: usize| {
         let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.max_blocking_threads(config.read_threads.max(1)).thread_name(name);
+        builder.max_blocking_threads(count.max(1)).thread_name(name);
         builder
     };
-    let runtime = with_threads("disk-read").enable_all().build().context("cannot make the event loop")?;
+    let runtime =
+        with_threads("disk-read", config.read_threads).enable_all().build().context("cannot make the event loop")?;
     // Only its threads are used. A prefetch holds up a whole connection, so it must not queue behind reads of data, which may
     // be on a much slower disk.
-    let prefetch = with_threads("prefetch").build().context("cannot make the threads for prefetching")?;
-    let prefetch_threads = prefetch.handle().clone();
+    let prefetch =
+        with_threads("prefetch", config.read_threads).build().context("cannot make the threads for prefetching")?;
+    let compression = with_threads("compress", config.compression_threads)
+        .build()
+        .context("cannot make the threads for compression")?;
+    let pools = Pools { prefetch: prefetch.handle().clone(), compression: compression.handle().clone() };
     // Waking a spawned task needs no system call, unlike the task given to `block_on`. It is unconstrained because it
     // polls many sockets, and tokio's budget per task would cut turns short.
     let task = runtime.spawn(tokio::task::unconstrained(async move {
-        Driver::new(node, endpoints, disk, completions, prefetch_threads, config)?.run().await
+        Driver::new(node, endpoints, disk, completions, pools, config)?.run().await
     }));
     let code = runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
     // Do not wait for reads that hang in a failing disk.
     runtime.shutdown_background();
     prefetch.shutdown_background();
+    compression.shutdown_background();
     code
 }

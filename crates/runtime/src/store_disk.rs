@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, ObjectRead, PoolCompression, ReadError, Transaction};
+use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, Transaction};
 use store::{OpenError, Options, ReadRequest, Reader, RingReads, Store, StoreEvent};
 use types::GHObject;
 
@@ -133,5 +133,9 @@ impl BulkRead for Reader {
 
     fn prefetch(&self, accesses: &[Access]) {
         Reader::prefetch(self, accesses);
+    }
+
+    fn precompress(&self, payloads: &Arc<[Payload]>) {
+        Reader::precompress(self, payloads);
     }
 }

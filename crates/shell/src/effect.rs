@@ -1,11 +1,12 @@
 //! What the driver has to do for the shell.
 
 use std::net::SocketAddr;
+use std::sync::Weak;
 
 use messages::{Message, MessageFrame};
 use msgr::{LinkError, TxQueue};
 use node::{Endpoint, Level, Token};
-use os::{Access, Coll, PoolCompression, Transaction};
+use os::{Access, Coll, Payload, PoolCompression, Transaction};
 use types::GHObject;
 
 use crate::{Lent, LinkId, PrefetchId};
@@ -36,6 +37,11 @@ pub enum Effect {
     Prefetch {
         id: PrefetchId,
         accesses: Vec<Access>,
+    },
+    /// Let the store compress this data on another thread, unless it is gone by then. Answer in the same way.
+    Precompress {
+        id: PrefetchId,
+        payloads: Weak<[Payload]>,
     },
     AdminReply {
         id: u64,

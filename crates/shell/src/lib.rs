@@ -45,6 +45,7 @@ pub mod flow;
 pub mod injected_bugs;
 mod keys;
 mod lending;
+mod precompression;
 mod prefetch;
 mod read_ahead;
 mod worker;
@@ -253,18 +254,21 @@ impl<N: Node> Shell<N> {
         self.inbox.push_back(input);
     }
 
-    /// The next input for the node. Messages for which `store` would wait come after an [`Effect::Prefetch`].
+    /// The next input for the node. Messages for which `store` would wait come after an [`Effect::Prefetch`], those
+    /// with much to compress after an [`Effect::Precompress`].
     pub fn next_input(&mut self, now: Duration, store: &dyn ObjectRead) -> Option<Input> {
         loop {
             self.prefetching.go_on(store.residency(), &|msg| self.node.accesses(store, msg));
             let started = std::iter::from_fn(|| self.prefetching.next_started());
             self.effects.extend(started.map(|(id, accesses)| Effect::Prefetch { id, accesses }));
+            self.effects.extend(std::iter::from_fn(|| self.prefetching.next_compression()));
             if let Some(input) = self.prefetching.next_released() {
                 return Some(input);
             }
             let input = self.next_arrived(now)?;
             let accesses = |msg: &Message| self.node.accesses(store, msg);
-            if let Some(input) = self.prefetching.admit(now, store.residency(), &accesses, input) {
+            let payloads = |msg: &Message| self.node.payloads(msg);
+            if let Some(input) = self.prefetching.admit(now, store.residency(), &accesses, &payloads, input) {
                 return Some(input);
             }
             // It may be outdated when its message is released.
@@ -272,11 +276,12 @@ impl<N: Node> Shell<N> {
         }
     }
 
-    /// The driver has finished an [`Effect::Prefetch`], with or without success.
+    /// The driver has finished an [`Effect::Prefetch`] or [`Effect::Precompress`], with or without success.
     pub fn prefetched(&mut self, id: PrefetchId) {
         match id.0 {
             Requester::Node(token) => self.push(Input::ReadDone { token, result: Ok(None) }),
             Requester::Message(id) => self.prefetching.done(id),
+            Requester::Payloads(id) => self.prefetching.compressed(id),
         }
     }
 

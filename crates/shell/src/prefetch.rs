@@ -1,45 +1,60 @@
 //! Holds messages back while other threads read from the disk what the node will need for them, as far as it can
-//! tell ([`node::Node::accesses`]).
+//! tell ([`node::Node::accesses`]), or compress their data ([`node::Node::payloads`]).
 //!
 //! A node's look-ups in the store block its thread. If metadata is not in memory, the disk would get one request at a time,
 //! and every client and heartbeat would wait for it.
 //!
 //! Invariants:
-//! - The messages of a connection stay in order, and come before its end. To the node, a prefetch is like a slow network.
+//! - The messages of a connection stay in order, except for pings, and come before its end. To the node, a prefetch is like
+//!   a slow network.
 //! - Of a client, only requests are held, and they count against the node's room.
-//! - After [`HELD_MAX`], the node gets a message in any case, and waits for the disk itself. Otherwise an OSD whose disk hangs
-//!   would look healthy.
+//! - After [`HELD_MAX`], a message no longer waits for the disk: the node does. Otherwise an OSD whose disk hangs would
+//!   look healthy.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use messages::{Body, MOSDOp, Message};
 use node::{ConnId, Endpoint, Input, Token};
-use os::{Access, Residency};
+use os::{Access, Payload, Residency};
+
+use crate::Effect;
+use crate::precompression::Precompression;
 
 const HELD_MAX: Duration = Duration::from_secs(3);
 /// With this many requests held, no more are read from clients. More would not keep the disk busier.
 const REQUESTS_MAX: usize = 256;
 
-/// Identifies a prefetch.
+/// Identifies a prefetch, or the compression of a message's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PrefetchId(pub(crate) Requester);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Requester {
     Message(HeldId),
+    Payloads(HeldId),
     /// See [`node::Output::Prefetch`].
     Node(Token),
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HeldId {
-    conn: ConnId,
+    pub conn: ConnId,
     number: u64,
 }
 
 /// See [`node::Node::accesses`].
 type Accesses<'a> = &'a dyn Fn(&Message) -> Vec<Access>;
+/// See [`node::Node::payloads`].
+type Payloads<'a> = &'a dyn Fn(&Message) -> Vec<Payload>;
+
+/// What a message needs when it arrives.
+struct Needs {
+    seen: Vec<Access>,
+    missing: Vec<Access>,
+    payloads: Vec<Payload>,
+}
 
 #[derive(Debug)]
 struct Held {
@@ -51,7 +66,15 @@ struct Held {
     cost: Option<u64>,
     /// The accesses that were looked at, and prefetched if necessary. That is done only once for each.
     seen: Vec<Access>,
-    is_ready: bool,
+    awaits_disk: bool,
+    payloads: Option<Arc<[Payload]>>,
+    awaits_compression: bool,
+}
+
+impl Held {
+    fn is_ready(&self) -> bool {
+        !self.awaits_disk && !self.awaits_compression
+    }
 }
 
 /// See the file's documentation.
@@ -62,6 +85,9 @@ pub(crate) struct Prefetching {
     next_number: u64,
     /// Inputs that the node gets before any others.
     released: VecDeque<Input>,
+    /// Those of released messages. The store keeps their compressed data as long as they exist.
+    released_payloads: Vec<Arc<[Payload]>>,
+    compression: Precompression,
     started: VecDeque<(PrefetchId, Vec<Access>)>,
     finished: Vec<HeldId>,
     /// The number and the size of clients' requests that are held.
@@ -73,7 +99,14 @@ pub(crate) struct Prefetching {
 
 impl Prefetching {
     /// Returns the input if the node can have it now. Otherwise [`Self::next_released`] will. There must be none released.
-    pub fn admit(&mut self, now: Duration, store: &dyn Residency, accesses: Accesses, input: Input) -> Option<Input> {
+    pub fn admit(
+        &mut self,
+        now: Duration,
+        store: &dyn Residency,
+        accesses: Accesses,
+        payloads: Payloads,
+        input: Input,
+    ) -> Option<Input> {
         match &input {
             Input::Connected { conn, via: Endpoint::Cluster, peer, .. } if peer.name.is_osd() => {
                 _ = self.osds.insert(*conn)
@@ -85,16 +118,19 @@ impl Prefetching {
             Input::Message { conn, via, ref msg } if self.may_hold(conn, via, msg) => {
                 let seen = if store.is_cold() { accesses(msg) } else { Vec::new() };
                 let missing = missing_of(&seen, store);
-                if missing.is_empty() && !self.held.contains_key(&conn) {
+                let payloads = payloads(msg);
+                if missing.is_empty() && payloads.is_empty() && !self.held.contains_key(&conn) {
                     return Some(input);
                 }
                 let Input::Message { msg, .. } = input else { unreachable!("it was matched as one") };
-                self.hold(now, conn, via, msg, seen, missing);
+                self.hold(now, conn, via, msg, Needs { seen, missing, payloads });
                 return None;
             }
             _ if self.held.is_empty() => return Some(input),
+            // librados sends them every few seconds while it has a watch, and they ask for nothing.
+            Input::Message { msg: Message { body: Body::MPing(_), .. }, .. } => return Some(input),
             // A new session between OSDs may replace any other.
-            Input::Connected { via: Endpoint::Cluster, .. } => self.release_all(),
+            Input::Connected { via: Endpoint::Cluster, .. } => self.release_all_of_osds(),
             Input::Message { conn, .. }
             | Input::Connected { conn, .. }
             | Input::Reset { conn }
@@ -120,18 +156,22 @@ impl Prefetching {
         conn: ConnId,
         via: Endpoint,
         msg: Message,
-        seen: Vec<Access>,
-        missing: Vec<Access>,
+        Needs { seen, missing, payloads }: Needs,
     ) {
         let cost = match &msg.body {
             Body::MOSDOp(m) if via == Endpoint::Public => Some(cost_of(m)),
             _ => None,
         };
         self.next_number += 1;
-        let held = Held { number: self.next_number, via, msg, since: now, cost, seen, is_ready: missing.is_empty() };
-        if !held.is_ready {
-            self.started.push_back((PrefetchId(Requester::Message(HeldId { conn, number: held.number })), missing));
+        let (number, awaits_disk, awaits_compression) = (self.next_number, !missing.is_empty(), !payloads.is_empty());
+        let (id, payloads) = (HeldId { conn, number }, awaits_compression.then(|| payloads.into()));
+        if awaits_disk {
+            self.started.push_back((PrefetchId(Requester::Message(id)), missing));
         }
+        if let Some(payloads) = &payloads {
+            self.compression.add(id, payloads, cost.is_some());
+        }
+        let held = Held { number, via, msg, since: now, cost, seen, awaits_disk, payloads, awaits_compression };
         if let Some(cost) = held.cost {
             (self.requests, self.bytes) = (self.requests + 1, self.bytes + cost);
         }
@@ -143,7 +183,17 @@ impl Prefetching {
         self.started.pop_front()
     }
 
+    /// The next [`Effect::Precompress`].
+    pub fn next_compression(&mut self) -> Option<Effect> {
+        let (id, payloads) = self.compression.start()?;
+        Some(Effect::Precompress { id: PrefetchId(Requester::Payloads(id)), payloads })
+    }
+
+    /// The node must have handled the one before.
     pub fn next_released(&mut self) -> Option<Input> {
+        if self.released.is_empty() {
+            self.released_payloads.clear();
+        }
         self.released.pop_front()
     }
 
@@ -152,19 +202,31 @@ impl Prefetching {
         self.finished.push(id);
     }
 
+    /// The data of a message is compressed. The message may be gone.
+    pub fn compressed(&mut self, id: HeldId) {
+        self.compression.done(id);
+        if let Some(held) = self.find(id) {
+            held.awaits_compression = false;
+            self.release_while(id.conn, Held::is_ready);
+        }
+    }
+
+    fn find(&mut self, id: HeldId) -> Option<&mut Held> {
+        let queue = self.held.get_mut(&id.conn)?;
+        queue.get_mut(queue.binary_search_by_key(&id.number, |held| held.number).ok()?)
+    }
+
     /// Releases the messages whose prefetch has ended, unless what it has read shows that they need more.
     pub fn go_on(&mut self, store: &dyn Residency, accesses: Accesses) {
         while let Some(id) = self.finished.pop() {
-            let Some(queue) = self.held.get_mut(&id.conn) else { continue };
-            let Ok(at) = queue.binary_search_by_key(&id.number, |held| held.number) else { continue };
-            let held = &mut queue[at];
+            let Some(held) = self.find(id) else { continue };
             let mut new = accesses(&held.msg);
             new.retain(|access| !held.seen.contains(access));
             let missing = missing_of(&new, store);
             held.seen.extend(new);
-            held.is_ready = missing.is_empty();
-            match held.is_ready {
-                true => self.release_while(id.conn, |held| held.is_ready),
+            held.awaits_disk = !missing.is_empty();
+            match missing.is_empty() {
+                true => self.release_while(id.conn, Held::is_ready),
                 false => self.started.push_back((PrefetchId(Requester::Message(id)), missing)),
             }
         }
@@ -183,6 +245,7 @@ impl Prefetching {
             if let Some(cost) = held.cost {
                 (self.requests, self.bytes) = (self.requests - 1, self.bytes - cost);
             }
+            self.released_payloads.extend(held.payloads);
             self.released.push_back(Input::Message { conn, via: held.via, msg: held.msg });
         }
         if queue.is_empty() {
@@ -190,9 +253,9 @@ impl Prefetching {
         }
     }
 
-    fn release_all(&mut self) {
-        while let Some((&conn, _)) = self.held.first_key_value() {
-            self.release_while(conn, |_| true);
+    fn release_all_of_osds(&mut self) {
+        for conn in self.held.keys().copied().collect::<Vec<_>>() {
+            self.release_while(conn, |held| held.via != Endpoint::Public);
         }
     }
 
@@ -202,12 +265,19 @@ impl Prefetching {
     }
 
     pub fn next_deadline(&self) -> Option<Duration> {
-        self.held.values().filter_map(VecDeque::front).map(|held| held.since + HELD_MAX).min()
+        self.held
+            .values()
+            .filter_map(VecDeque::front)
+            .filter(|held| !held.awaits_compression)
+            .map(|held| held.since + HELD_MAX)
+            .min()
     }
 
     pub fn wake(&mut self, now: Duration) {
         for conn in self.held.keys().copied().collect::<Vec<_>>() {
-            self.release_while(conn, |held| held.is_ready || held.since + HELD_MAX <= now);
+            self.release_while(conn, |held| {
+                held.is_ready() || !held.awaits_compression && held.since + HELD_MAX <= now
+            });
         }
     }
 }
@@ -225,7 +295,7 @@ fn missing_of(accesses: &[Access], store: &dyn Residency) -> Vec<Access> {
 
 #[cfg(test)]
 mod tests {
-    use messages::MOSDRepOp;
+    use messages::{MOSDRepOp, MPing};
     use os::{AccessKind, Coll};
     use types::{EntityName, HObject, OsdOp, op};
 
@@ -259,6 +329,14 @@ mod tests {
         vec![attrs_of(&name)]
     }
 
+    /// 4 MiB for the objects whose names end with `large`, and for all writes from OSDs.
+    fn payloads(msg: &Message) -> Vec<Payload> {
+        let is_small = matches!(&msg.body, Body::MOSDOp(m) if !m.hobj.oid.as_bytes().ends_with(b"large"));
+        let payload =
+            || Payload { coll: Coll::Meta, oid: object("").into(), off: 0, data: vec![0; 4 << 20].into(), hints: None };
+        (!is_small).then(payload).into_iter().collect()
+    }
+
     fn done(p: &mut Prefetching, id: PrefetchId, accesses: Accesses) {
         let Requester::Message(id) = id.0 else { unreachable!() };
         p.done(id);
@@ -269,7 +347,8 @@ mod tests {
     fn write(p: &mut Prefetching, conn: u64, name: &str) -> bool {
         let ops = vec![OsdOp::extent(op::WRITE, 0, 100, vec![1u8; 100])];
         let msg = Message::new(MOSDOp { hobj: object(name), ops, ..MOSDOp::default() });
-        p.admit(NOW, &Store, &accesses, Input::Message { conn: ConnId(conn), via: Endpoint::Public, msg }).is_some()
+        p.admit(NOW, &Store, &accesses, &payloads, Input::Message { conn: ConnId(conn), via: Endpoint::Public, msg })
+            .is_some()
     }
 
     fn released(p: &mut Prefetching) -> Vec<String> {
@@ -298,7 +377,7 @@ mod tests {
     fn messages_come_before_the_end_of_their_connection_unless_the_node_has_closed_it() {
         let mut p = Prefetching::default();
         assert!(!write(&mut p, 1, "cold1") && !write(&mut p, 2, "cold2"));
-        assert!(p.admit(NOW, &Store, &accesses, Input::Reset { conn: ConnId(1) }).is_none());
+        assert!(p.admit(NOW, &Store, &accesses, &payloads, Input::Reset { conn: ConnId(1) }).is_none());
         p.drop_conn(ConnId(2));
         while let Some((id, _)) = p.next_started() {
             done(&mut p, id, &accesses);
@@ -326,7 +405,7 @@ mod tests {
         let mut p = Prefetching::default();
         let send = |p: &mut Prefetching, conn, via| {
             let msg = MOSDRepOp::default().into();
-            p.admit(NOW, &Store, &accesses, Input::Message { conn: ConnId(conn), via, msg }).is_some()
+            p.admit(NOW, &Store, &accesses, &payloads, Input::Message { conn: ConnId(conn), via, msg }).is_some()
         };
         assert!(!write(&mut p, 1, "cold") && !send(&mut p, 1, Endpoint::Public));
         assert_eq!((released(&mut p).len(), p.next_deadline()), (2, None));
@@ -337,6 +416,7 @@ mod tests {
                 NOW,
                 &Store,
                 &accesses,
+                &payloads,
                 Input::Connected { conn: ConnId(conn), via: Endpoint::Cluster, peer, incoming: true },
             );
             assert_eq!(send(&mut p, conn, Endpoint::Cluster), name.is_client());
@@ -354,5 +434,40 @@ mod tests {
             done(&mut p, id, &now_known);
         }
         assert_eq!((released(&mut p), p.next_started()), (vec!["cold1".to_owned()], None));
+    }
+
+    #[test]
+    fn a_write_waits_for_its_compression_however_long_and_keeps_the_result_until_it_is_handled() {
+        let mut p = Prefetching::default();
+        assert_eq!(
+            [(1, "cold large"), (1, "a"), (2, "b")].map(|(conn, o)| write(&mut p, conn, o)),
+            [false, false, true]
+        );
+        let ping = Input::Message { conn: ConnId(1), via: Endpoint::Public, msg: MPing::default().into() };
+        assert!(p.admit(NOW, &Store, &accesses, &payloads, ping).is_some());
+        let (id, data) = p.compression.start().unwrap();
+        p.wake(NOW + HELD_MAX);
+        assert_eq!((released(&mut p).len(), p.next_deadline()), (0, None));
+        p.compressed(id);
+        assert_eq!((released(&mut p).len(), p.next_deadline()), (0, Some(NOW + HELD_MAX)));
+        p.wake(NOW + HELD_MAX);
+        assert!(p.next_released().is_some() && data.strong_count() == 1);
+        assert_eq!((released(&mut p), data.strong_count()), (vec!["a".to_owned()], 0));
+    }
+
+    #[test]
+    fn clients_take_turns_at_compression_and_osds_do_not_wait_for_them() {
+        let mut p = Prefetching::default();
+        p.osds.insert(ConnId(9));
+        [1, 1, 1, 2, 2].into_iter().for_each(|conn| assert!(!write(&mut p, conn, "large")));
+        for conn in [1, 2, 1, 2, 1] {
+            let (id, _) = p.compression.start().unwrap();
+            assert!(id.conn == ConnId(conn) && p.compression.start().is_none());
+            let msg = MOSDRepOp::default().into();
+            p.admit(NOW, &Store, &accesses, &payloads, Input::Message { conn: ConnId(9), via: Endpoint::Cluster, msg });
+            assert_eq!(p.compression.start().unwrap().0.conn, ConnId(9));
+            p.compressed(id);
+            assert_eq!(released(&mut p), ["large"]);
+        }
     }
 }

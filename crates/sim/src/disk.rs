@@ -3,10 +3,11 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, MemStore, ObjectRead, PoolCompression, Transaction, TxOp};
+use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, Transaction, TxOp};
 use sorted::SortedMap;
 use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Reader, Role, Store, Superblock};
@@ -27,6 +28,8 @@ pub trait SimStore {
     }
     /// Reads what the accesses need.
     fn prefetch(&self, _accesses: &[Access]) {}
+    /// Compresses data that is about to be submitted.
+    fn precompress(&self, _payloads: &Arc<[Payload]>) {}
     fn submit(&mut self, token: Token, txn: Transaction);
     /// Sets how later data is compressed.
     fn set_compression(&mut self, _pools: PoolCompression) {}
@@ -238,6 +241,10 @@ impl SimStore for StoreDisk {
 
     fn prefetch(&self, accesses: &[Access]) {
         self.store().1.prefetch(accesses);
+    }
+
+    fn precompress(&self, payloads: &Arc<[Payload]>) {
+        self.store().1.precompress(payloads);
     }
 
     fn submit(&mut self, token: Token, txn: Transaction) {

@@ -107,6 +107,11 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
         // Clients have too few objects to reach the default, at which a PG gets another primary during recovery.
         plan.options.push(("osd_force_auth_primary_missing_objects".to_owned(), "0".to_owned()));
     }
+    if seed % 13 < 6 {
+        // Only for zlib are enough writes so large that they wait for other threads. They do so with model disks, too.
+        let options = [("bluestore_compression_mode", "force"), ("bluestore_compression_algorithm", "zlib")];
+        plan.options.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
     if seed % 11 < 2 {
         // Clients have too few requests in flight to reach the default.
         plan.options.push(("osd_client_message_cap".to_owned(), "4".to_owned()));

@@ -46,6 +46,7 @@ mod overlay;
 mod owners;
 mod pack;
 mod patch;
+mod precompressed;
 mod prefetch;
 mod priority;
 mod raw;

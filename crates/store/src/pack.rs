@@ -1,14 +1,16 @@
 //! Compresses a transaction's data before it is applied, so that nobody has to wait for the store's state meanwhile.
+//! Other threads may have done that already ([`crate::precompressed`]).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::thread::Builder;
+use std::time::Instant;
 
 use bytes::Bytes;
-use os::{Coll, Compression, CompressionCounts, OBJECT_SIZE_MAX, PoolCompression, Transaction, TxOp};
+use os::{Coll, Compression, CompressionCounts, OBJECT_SIZE_MAX, Payload, PoolCompression, Transaction, TxOp};
 use types::GHObject;
 
 use crate::compress::Compressor;
@@ -17,6 +19,7 @@ use crate::extent::Extent;
 use crate::key;
 use crate::kv::Wait;
 use crate::onode::{BLOCK, CHUNK_BLOCKS};
+use crate::precompressed::{Parameters, Precompressed};
 use crate::state::Shared;
 
 /// A further thread pays off for this much data.
@@ -32,6 +35,7 @@ pub struct Packer {
     /// As many as were ever in use at once.
     compressors: Mutex<Vec<Compressor>>,
     counts: Mutex<CompressionCounts>,
+    precompressed: Precompressed,
 }
 
 /// What could be compressed of one write.
@@ -58,6 +62,7 @@ pub type PackedWrites = BTreeMap<usize, Packed>;
 impl Packer {
     pub fn set(&self, pools: PoolCompression) {
         *self.pools.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(pools);
+        self.precompressed.drop_unused();
     }
 
     pub fn forbid(&self) {
@@ -69,7 +74,21 @@ impl Packer {
     }
 
     pub fn counts(&self) -> CompressionCounts {
-        *self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.lock_counts()
+    }
+
+    fn lock_counts(&self) -> MutexGuard<'_, CompressionCounts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// [`Extent::unpack`], counted.
+    pub fn unpack(&self, extent: &Extent, stored: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
+        let began = Instant::now();
+        extent.unpack(stored, out)?;
+        let mut counts = self.lock_counts();
+        counts.decompressed += 1;
+        counts.decompress_time += began.elapsed();
+        Ok(())
     }
 
     fn pools(&self) -> Arc<PoolCompression> {
@@ -105,6 +124,7 @@ impl Packer {
         let compressors = || self.compressors.lock().unwrap_or_else(PoisonError::into_inner);
         let mut compressor = compressors().pop().unwrap_or_default();
         let (mut packed, mut extents) = (Vec::new(), Vec::new());
+        let began = Instant::now();
         for (first, blocks, part) in pieces.iter().cloned() {
             let plain = &data[part];
             let Some(stored) = compressor.compress(how.algorithm, plain) else { continue };
@@ -122,7 +142,8 @@ impl Packer {
             extents.push(PackedExtent { first, at, extent });
         }
         compressors().push(compressor);
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.lock_counts();
+        counts.compress_time += began.elapsed();
         counts.kept += extents.len() as u64;
         counts.rejected += (pieces.len() - extents.len()) as u64;
         (packed, extents)
@@ -150,6 +171,20 @@ fn pieces(off: u64, len: usize, size: u64) -> impl Iterator<Item = Piece> {
     .filter(|(_, blocks, _)| *blocks > 1)
 }
 
+/// `None` if a write is not compressed. `hints` gives the allocation hints of its object.
+fn parameters(
+    pools: &PoolCompression,
+    coll: Coll,
+    off: u64,
+    data: &[u8],
+    hints: impl FnOnce() -> u32,
+) -> Option<Parameters> {
+    let (Coll::Pg(pg) | Coll::Temp(pg)) = coll else { return None };
+    let len = data.len() as u64;
+    let how = *pools.get(&pg.pgid.pool).filter(|_| len > BLOCK && off.saturating_add(len) <= OBJECT_SIZE_MAX)?;
+    Some(Parameters { how, off, piece_size: how.blob_size(hints())? })
+}
+
 impl Shared {
     /// Compresses what the pools' settings and the clients' hints say.
     pub fn pack(&self, txn: &Transaction) -> PackedWrites {
@@ -162,14 +197,15 @@ impl Shared {
         for (i, op) in txn.ops.iter().enumerate() {
             match op {
                 TxOp::SetAllocHint { coll, oid, flags, .. } => drop(hints.insert((*coll, oid), *flags)),
-                TxOp::Write { off, data, .. } if off.saturating_add(data.len() as u64) > OBJECT_SIZE_MAX => {}
-                TxOp::Write { coll, oid, off, data, .. } if data.len() as u64 > BLOCK => {
-                    let (Coll::Pg(pg) | Coll::Temp(pg)) = coll else { continue };
-                    let Some(how) = pools.get(&pg.pgid.pool) else { continue };
-                    let hints = *hints.entry((*coll, oid)).or_insert_with(|| self.hints(*coll, oid));
-                    let Some(size) = how.blob_size(hints) else { continue };
-                    let pieces: Vec<Piece> = pieces(*off, data.len(), size).collect();
-                    let packed = self.packer.pack(how, &pieces, data, self.options.compression_threads);
+                TxOp::Write { coll, oid, off, data, .. } => {
+                    let hints = || *hints.entry((*coll, oid)).or_insert_with(|| self.hints(*coll, oid, Wait::Yes));
+                    let Some(parameters) = parameters(&pools, *coll, *off, data, hints) else { continue };
+                    let known = self.packer.precompressed.take(data, &parameters);
+                    let packed = known.unwrap_or_else(|| {
+                        self.packer.lock_counts().inline +=
+                            pieces(*off, data.len(), parameters.piece_size).count() as u64;
+                        self.pack_write(&parameters, data)
+                    });
                     if !packed.extents.is_empty() {
                         writes.insert(i, packed);
                     }
@@ -180,10 +216,28 @@ impl Shared {
         writes
     }
 
+    /// See [`crate::Reader::precompress`].
+    pub fn precompress(&self, payloads: &Arc<[Payload]>) {
+        let pools = self.packer.pools();
+        self.packer.precompressed.drop_unused();
+        for (i, Payload { coll, oid, off, data, hints }) in payloads.iter().enumerate() {
+            let hints = || hints.unwrap_or_else(|| self.hints(*coll, oid, Wait::No));
+            if let Some(parameters) = parameters(&pools, *coll, *off, data, hints).filter(|_| self.packer.is_allowed())
+            {
+                self.packer.precompressed.insert(payloads, i, parameters, self.pack_write(&parameters, data));
+            }
+        }
+    }
+
+    fn pack_write(&self, Parameters { how, off, piece_size }: &Parameters, data: &[u8]) -> Packed {
+        let pieces: Vec<Piece> = pieces(*off, data.len(), *piece_size).collect();
+        self.packer.pack(how, &pieces, data, self.options.compression_threads)
+    }
+
     /// The allocation hints of an object; none if it does not exist or cannot be read, which applying the transaction
     /// will show.
-    fn hints(&self, coll: Coll, oid: &GHObject) -> u32 {
-        let found = self.onode(&self.read_state(), &key::object(coll, oid), Wait::Yes);
+    fn hints(&self, coll: Coll, oid: &GHObject, wait: Wait) -> u32 {
+        let found = self.onode(&self.read_state(), &key::object(coll, oid), wait);
         found.ok().flatten().map_or(0, |onode| onode.hints)
     }
 }

@@ -225,13 +225,13 @@ impl Shared {
         out: &mut Vec<u8>,
     ) -> Result<(), String> {
         if blocks == usize::from(extent.blocks) {
-            return extent.unpack(&read()?, out);
+            return self.packer.unpack(extent, &read()?, out);
         }
         let whole = match self.unpacked.get(extent).filter(|_| from == Source::Anywhere) {
             Some(known) => known,
             None => {
                 let mut whole = Vec::with_capacity(usize::from(extent.blocks) * BLOCK as usize);
-                extent.unpack(&read()?, &mut whole)?;
+                self.packer.unpack(extent, &read()?, &mut whole)?;
                 let whole: Arc<[u8]> = whole.into();
                 self.unpacked.put(extent, whole.clone());
                 whole

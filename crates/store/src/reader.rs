@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use denc::ByteStr;
 use os::{
-    Access, Coll, CompressionCounts, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace, ReadError,
+    Access, Coll, CompressionCounts, FasterDevices, ObjectRead, ObjectStat, OmapPage, Payload, PoolSpace, ReadError,
     ReadThrough, Residency, Statfs,
 };
 use sorted::SortedMap;
@@ -43,6 +43,11 @@ impl Reader {
     /// meanwhile.
     pub fn prefetch(&self, accesses: &[Access]) {
         self.shared.prefetch(accesses);
+    }
+
+    /// Compresses data for a transaction that is submitted while `payloads` still exists. Does not read from the disk.
+    pub fn precompress(&self, payloads: &Arc<[Payload]>) {
+        self.shared.precompress(payloads);
     }
 
     fn onode(&self, coll: Coll, oid: &GHObject) -> Result<Option<Arc<Onode>>, ReadError> {

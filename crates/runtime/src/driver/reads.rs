@@ -7,8 +7,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll};
 
 use node::{Input, Node, Token};
-use os::Access;
-use shell::PrefetchId;
 use store::ReadRequest;
 use tokio::io::unix::AsyncFd;
 
@@ -63,15 +61,6 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 Err(_) => Completion::Failed { why: "a read panicked".into() },
             };
             let _ = events.send(Internal::ReadDone(done));
-        });
-    }
-
-    pub(super) fn prefetch(&self, id: PrefetchId, accesses: Vec<Access>) {
-        let (bulk, events) = (self.bulk.clone(), self.internal_tx.clone());
-        self.prefetch_threads.spawn_blocking(move || {
-            // Nothing depends on it but that it ends.
-            let _ = catch_unwind(AssertUnwindSafe(|| bulk.prefetch(&accesses)));
-            let _ = events.send(Internal::Prefetched(id));
         });
     }
 

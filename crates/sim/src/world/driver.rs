@@ -207,8 +207,13 @@ impl World {
             Effect::Read { token, coll, oid, off, len, .. } => self.read(host, token, coll, oid, off, len),
             Effect::Prefetch { id, accesses } => {
                 self.hosts[host].disk.prefetch(&accesses);
-                let (delay, incarnation) = (self.between_us(self.fault_rates.disk_us), self.hosts[host].incarnation);
-                self.schedule(delay, Event::Prefetched { host, incarnation, id });
+                self.schedule_prefetched(host, id);
+            }
+            Effect::Precompress { id, payloads } => {
+                if let Some(payloads) = payloads.upgrade() {
+                    self.hosts[host].disk.precompress(&payloads);
+                }
+                self.schedule_prefetched(host, id);
             }
             Effect::Dial { link, addr } => self.dial(host, link, addr),
             Effect::Hangup { link, mut unsent } => self.hang_up(host, link, &mut unsent),
@@ -310,6 +315,11 @@ impl World {
     fn read_now(&self, host: HostId, read: &DiskRead) -> Input {
         let result = self.hosts[host].disk.reader().read(read.coll, &read.oid, read.off, read.len);
         Input::ReadDone { token: read.token, result }
+    }
+
+    fn schedule_prefetched(&mut self, host: HostId, id: PrefetchId) {
+        let (delay, incarnation) = (self.between_us(self.fault_rates.disk_us), self.hosts[host].incarnation);
+        self.schedule(delay, Event::Prefetched { host, incarnation, id });
     }
 
     pub(super) fn prefetched(&mut self, host: HostId, incarnation: u32, id: PrefetchId) {

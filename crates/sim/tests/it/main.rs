@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
 
 mod backfill;
+mod compression;
 mod copies;
 mod damage;
 mod explained;

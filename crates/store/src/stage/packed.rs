@@ -93,7 +93,7 @@ impl Stage<'_> {
             let shared = self.shared;
             let read = || {
                 let mut data = Vec::new();
-                extent.unpack(&self.stored(extent)?, &mut data).map(|()| data)
+                shared.packer.unpack(extent, &self.stored(extent)?, &mut data).map(|()| data)
             };
             let data = read_repeatedly(read, || shared.drop_cached(&extent.runs)).ok();
             self.unpacked = Some((extent.clone(), data));

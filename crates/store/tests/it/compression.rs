@@ -1,7 +1,9 @@
 //! Compressed data: what it takes, what it shares, and what damage does to it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use os::{Algorithm, Coll, Compression, CompressionMode, ObjectRead, PoolSpace, Transaction, TxOp};
+use os::{Algorithm, Coll, Compression, CompressionMode, ObjectRead, Payload, PoolSpace, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{Store, fsck_devices};
 
@@ -70,7 +72,54 @@ fn pieces_are_counted_as_kept_or_rejected() {
     let ((_disk, store), mut rng) = (new_store(), Rng(1));
     let random: Bytes = (0..MIB / 4).map(|_| rng.next() as u8).collect();
     change(&store, vec![write(0, 0, &text(1, MIB)), write(1, 0, &random)]);
-    assert_eq!(store.compression_counts(), os::CompressionCounts { kept: 16, rejected: 4 });
+    read(&store, 0);
+    let counts = store.compression_counts();
+    assert_eq!((counts.kept, counts.rejected, counts.inline, counts.decompressed), (16, 4, 20, 16));
+    assert!(!counts.compress_time.is_zero() && !counts.decompress_time.is_zero());
+}
+
+fn precompress(store: &Store, data: &Bytes) -> Arc<[Payload]> {
+    let payloads = [Payload { coll: pg(0), oid: object(0), off: 0, data: data.clone(), hints: None }].into();
+    store.reader().precompress(&payloads);
+    payloads
+}
+
+#[test]
+fn precompressed_data_is_not_compressed_again() {
+    let ((disk, store), data) = (new_store(), text(1, MIB));
+    let _payloads = precompress(&store, &data);
+    assert_eq!(store.compression_counts().kept, 16);
+    change(&store, vec![write(0, 0, &data)]);
+    assert_eq!((store.compression_counts().kept, space(&store).compressed.original), (16, MIB));
+    assert!(read(&store, 0) == data);
+    assert_sound(&disk, store);
+}
+
+#[test]
+fn precompressed_data_is_not_used_for_another_write_or_other_settings() {
+    let data = text(1, MIB);
+    for (off, written, algorithm) in [
+        (BLOCK, data.clone(), Algorithm::Lz4),
+        (0, data.slice(..500_000), Algorithm::Lz4),
+        (0, text(2, MIB), Algorithm::Lz4),
+        (0, data.clone(), Algorithm::Zstd),
+    ] {
+        let (_disk, store) = new_store();
+        let _payloads = precompress(&store, &data);
+        store.set_compression([(1, settings(CompressionMode::Force, algorithm))].into());
+        change(&store, vec![write(0, off, &written)]);
+        assert!(read(&store, 0)[off as usize..] == written && store.compression_counts().kept > 16);
+    }
+}
+
+#[test]
+fn precompressed_data_is_not_used_after_its_buffer_was_reused() {
+    let ((_disk, store), data) = (new_store(), text(1, MIB));
+    drop(precompress(&store, &data));
+    let mut buffer = data.try_into_mut().unwrap();
+    buffer.fill(7);
+    change(&store, vec![write(0, 0, &buffer.freeze())]);
+    assert!(read(&store, 0) == [7; MIB as usize]);
 }
 
 #[test]
