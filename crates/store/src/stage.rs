@@ -52,7 +52,7 @@ pub enum SubmitError {
     Kv(#[from] KvError),
 }
 
-/// Copies a small value, which caches keep for long: a slice would keep the whole network frame alive.
+/// Copies a small value that stays in memory after its commit: a slice would keep the whole network frame alive.
 fn owned(value: &Bytes) -> Bytes {
     Bytes::copy_from_slice(value)
 }

@@ -622,6 +622,21 @@ mod tests {
     }
 
     #[test]
+    fn a_small_change_does_not_keep_the_large_buffer_that_it_came_in() {
+        let (coll, (_, _, store), buffer) = (Coll::Meta, empty_store(), Bytes::from(vec![1; 4 << 20]));
+        let part = || buffer.slice(..BLOCK as usize);
+        let ops = vec![
+            TxOp::MkColl { coll, bits: 0 },
+            TxOp::Write { coll, oid: object(0), off: 0, data: part(), fadvise: 0 },
+            TxOp::SetAttrs { coll, oid: object(0), attrs: [("a".into(), part())].into() },
+            TxOp::OmapSet { coll, oid: object(0), keys: [("k".into(), part())].into() },
+            TxOp::OmapSetHeader { coll, oid: object(0), header: part() },
+        ];
+        store.submit(0, &Transaction { ops }).unwrap();
+        assert!(buffer.is_unique());
+    }
+
+    #[test]
     fn an_operation_is_refused_if_the_one_before_removed_its_collection() {
         let (coll, (_, _, store)) = (Coll::Meta, empty_store());
         let (touch, remove) = (TxOp::Touch { coll, oid: object(0) }, TxOp::Remove { coll, oid: object(0) });

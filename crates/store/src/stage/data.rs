@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Result, Stage, SubmitError};
+use super::{Result, Stage, SubmitError, owned};
 use crate::alloc::{Phys, Run};
 use crate::crc::crc32c;
 use crate::device::read_repeatedly;
@@ -178,7 +178,8 @@ impl Stage<'_> {
             self.direct.extend(pieces);
         } else {
             self.logged_bytes += bytes;
-            self.logged.extend(pieces.into_iter().map(|piece| Piece { cached: !self.is_small_uncached, ..piece }));
+            let cached = !self.is_small_uncached;
+            self.logged.extend(pieces.into_iter().map(|piece| Piece { cached, data: owned(&piece.data), ..piece }));
         }
     }
 
