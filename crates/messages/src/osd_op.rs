@@ -58,19 +58,24 @@ impl Default for MOSDOp {
 }
 
 impl MOSDOp {
-    /// The data that it brings, and what it reads.
+    /// The data that it brings, and what it reads or generates.
     pub fn memory_needed(&self) -> u64 {
         /// A read may ask for any length; objects are rarely larger than this.
         const READ_MAX: u64 = 16 << 20;
         /// A length of 0 asks for a whole object, of any size. By default, 64 such reads may be in progress on an OSD.
         const WHOLE: u64 = 1 << 20;
+        /// By default, a longer write is refused.
+        const WRITE_MAX: u64 = 128 << 20;
         let of = |o: &OsdOp| {
-            let read = match (o.op, &o.args) {
-                (op::READ | op::SYNC_READ, OpArgs::Extent { length: 0, .. }) => WHOLE,
-                (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. }) => (*length).min(READ_MAX),
+            let more = match (o.op, &o.args) {
+                (op::READ | op::SYNC_READ, OpArgs::Extent { length: 0, .. })
+                | (op::CHECKSUM, OpArgs::Checksum { length: 0, .. }) => WHOLE,
+                (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. })
+                | (op::CHECKSUM, OpArgs::Checksum { length, .. }) => (*length).min(READ_MAX),
+                (op::WRITESAME, OpArgs::WriteSame { length, .. }) => (*length).min(WRITE_MAX),
                 _ => 0,
             };
-            o.indata.len() as u64 + read
+            o.indata.len() as u64 + more
         };
         self.ops.iter().map(of).sum()
     }
@@ -380,5 +385,19 @@ impl Payload for MOSDOpReply {
             user_version,
             redirect,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_request_needs_memory_for_what_it_generates_or_sums() {
+        let needed =
+            |op, args| MOSDOp { ops: vec![OsdOp::new(op, args, vec![0; 4])], ..MOSDOp::default() }.memory_needed();
+        let same = |length| needed(op::WRITESAME, OpArgs::WriteSame { offset: 0, length, data_length: 4 });
+        assert_eq!([same(8000), same(u64::MAX)], [8004, (128 << 20) + 4]);
+        assert_eq!(needed(op::CHECKSUM, OpArgs::Checksum { offset: 0, length: 8000, chunk_size: 0, kind: 0 }), 8004);
     }
 }

@@ -163,7 +163,9 @@ impl Primary {
 
 impl PgCopy {
     /// Reads what an op needs before it can be carried out; the op keeps its lock.
-    pub(crate) fn start_reads(&mut self, env: &mut Env, op: ClientOp, ranges: Vec<ReadRange>) {
+    pub(crate) fn start_reads(&mut self, env: &mut Env, mut op: ClientOp, ranges: Vec<ReadRange>) {
+        // The request does not say how large a whole object is, or what a class reads.
+        op.share.raise_to(op.prefetched.keys().chain(&ranges).map(|range| range.len).sum());
         self.reads.last_id += 1;
         let id = self.reads.last_id;
         let mut left = BTreeMap::new();

@@ -1,6 +1,6 @@
 //! Ops that write data, and those that create and delete objects.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use os::TxOp;
 use types::errno::{EEXIST, EFBIG, EINVAL, ENOENT};
 use types::pool::flag;
@@ -122,9 +122,7 @@ impl Exec<'_, '_> {
         }
         // Check before allocating the repeated data.
         self.check_range(offset, length)?;
-        let mut data = BytesMut::with_capacity(length as usize);
-        (0..length / data_length).for_each(|_| data.extend_from_slice(input));
-        self.write(offset, data.freeze(), 0, 0, flags)
+        self.write(offset, input.repeat((length / data_length) as usize).into(), 0, 0, flags)
     }
 
     /// `code` is the op code in the reply; it changes if the op is carried out as a truncation. Beyond the object's end,

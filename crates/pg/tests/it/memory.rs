@@ -126,3 +126,13 @@ fn a_replica_that_takes_no_pushes_holds_up_others_only_for_a_moment() {
     c.settle();
     assert!(c.take_reply(tid).unwrap().starts_with("ok"));
 }
+
+#[test]
+fn a_read_counts_with_its_real_size_once_that_is_known() {
+    let mut c = Cluster::new(1, 1, 1);
+    c.settle();
+    c.send_op(c.leader(), "o", put(&"x".repeat(3 << 20)));
+    c.settle();
+    c.send_op(c.leader(), "o", vec![types::OsdOp::call("rbd", "object_map_load", &[])]);
+    assert_eq!(c.client_bytes, 3 << 20);
+}
