@@ -123,7 +123,7 @@ impl Pg {
         pg.persisted_epoch = stored.epoch;
         if !stored.deleting {
             pg.drop_leftovers(env)?;
-            pg.verify_missing(env)?;
+            pg.verify_missing(env);
             pg.show_missing();
         }
         let mut pg = Self::with_role(pg);
@@ -163,7 +163,7 @@ impl PgCopy {
     /// It is corrected, because a write to an object that is not there would make matters worse.
     ///
     /// The opposite is no error: a bad copy counts as missing although it has the right version.
-    fn verify_missing(&mut self, env: &mut Env) -> Result<(), LoadError> {
+    fn verify_missing(&mut self, env: &mut Env) {
         let mut seen = BTreeSet::new();
         let mut wrong = Vec::new();
         let since = self.log.after(self.info.last_complete).rev();
@@ -171,7 +171,8 @@ impl PgCopy {
             if !seen.insert(&e.soid) || self.missing.contains(&e.soid) {
                 continue;
             }
-            let stored = self.stored_version(env.store, &e.soid)?;
+            // One that cannot be read is repaired like any other damaged object.
+            let Ok(stored) = self.stored_version(env.store, &e.soid) else { continue };
             let is_here = if e.is_delete() { stored.is_none() } else { stored.is_some_and(|v| v >= e.version) };
             if !is_here {
                 wrong.push((e.soid.clone(), e.version, stored.unwrap_or_default(), e.is_delete()));
@@ -182,7 +183,6 @@ impl PgCopy {
             env.cluster_log(Level::Error, text);
             self.missing.add(&soid, version, have, is_delete);
         }
-        Ok(())
     }
 
     pub(crate) fn stored_version(&self, store: &dyn ObjectRead, soid: &HObject) -> Result<Option<EVersion>, LoadError> {
