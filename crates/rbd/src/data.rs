@@ -283,7 +283,7 @@ impl Image {
             rest = next;
             has_data |= self.read_parent(state, SNAP_HEAD, piece.at, buf)?;
         }
-        let is_zero = !has_data || data.iter().all(|b| *b == 0);
+        let is_zero = !has_data || types::is_zero(&data);
         // A missing object reads as zeros, too.
         if is_zero && !matches!(change, Change::Write { .. }) {
             return Ok(());

@@ -78,7 +78,7 @@ fn ranges_of_data(data: &[u8]) -> Vec<Range<usize>> {
     for (n, block) in data.chunks(BLOCK).enumerate() {
         let start = n * BLOCK;
         match ranges.last_mut() {
-            _ if block.iter().all(|b| *b == 0) => {}
+            _ if types::is_zero(block) => {}
             Some(last) if last.end == start => last.end += block.len(),
             _ => ranges.push(start..start + block.len()),
         }
@@ -88,16 +88,15 @@ fn ranges_of_data(data: &[u8]) -> Vec<Range<usize>> {
 
 /// The ranges of `new` that differ from `old`, each with whether it consists of zeros. Beyond its end, `old` counts as zeros.
 fn changed_ranges(old: &[u8], new: &[u8]) -> Vec<(Range<usize>, bool)> {
-    let is_zero = |data: &[u8]| data.iter().all(|b| *b == 0);
     let mut ranges: Vec<(Range<usize>, bool)> = Vec::new();
     for (n, block) in new.chunks(COMPARED_BLOCK).enumerate() {
         let start = n * COMPARED_BLOCK;
         let end = start + block.len();
         let before = &old[start.min(old.len())..end.min(old.len())];
-        if block.starts_with(before) && is_zero(&block[before.len()..]) {
+        if block.starts_with(before) && types::is_zero(&block[before.len()..]) {
             continue;
         }
-        let is_hole = is_zero(block);
+        let is_hole = types::is_zero(block);
         match ranges.last_mut() {
             Some((last, was_hole)) if last.end == start && *was_hole == is_hole => last.end = end,
             _ => ranges.push((start..end, is_hole)),

@@ -426,7 +426,7 @@ fn revert_piece(target: &Image, source: &Image, piece: Piece) -> Result<()> {
         image.read(piece.at, &mut data).map(|()| data)
     };
     let (new, old) = (read(target)?, read(source)?);
-    match new.iter().all(|b| *b == 0) {
+    match types::is_zero(&new) {
         _ if new == old => Ok(()),
         true => source.zero(piece.at, piece.len),
         false => source.write(piece.at, &new.into()),

@@ -291,7 +291,7 @@ impl Image {
             let mut data = vec![0; piece.len as usize];
             then.read(piece.at, &mut data)?;
             let range = piece.offset..piece.offset + piece.len;
-            let change = match data.iter().all(|b| *b == 0) {
+            let change = match types::is_zero(&data) {
                 true => Change::Zero(range),
                 false => Change::Write { offset: piece.offset, data: data.into() },
             };

@@ -45,13 +45,7 @@ pub fn errno_of(e: &std::io::Error) -> Errno {
 /// # Errors
 /// Errors of the cluster, and those of `sink`.
 pub fn read_data(image: &Image, progress: Progress<'_>, mut sink: impl FnMut(u64, &[u8]) -> Result<()>) -> Result<()> {
-    blocks(image, None, progress, |at, now, _| if is_zero(now) { Ok(()) } else { sink(at, now) })
-}
-
-/// Compares whole pieces, which is much faster than single bytes in a build without optimization.
-fn is_zero(data: &[u8]) -> bool {
-    const ZEROS: &[u8] = &[0; 4096];
-    data.chunks(ZEROS.len()).all(|piece| piece == &ZEROS[..piece.len()])
+    blocks(image, None, progress, |at, now, _| if types::is_zero(now) { Ok(()) } else { sink(at, now) })
 }
 
 /// Passes each block of an image to `sink`, together with the same block of `before`, if one of them has data.
@@ -150,8 +144,8 @@ pub fn export(image: &Image, out: &mut dyn Write, progress: Progress<'_>) -> Res
             let (at, len) = (at.to_le_bytes(), (now.len() as u64).to_le_bytes());
             match then {
                 Some(then) if then == now => Ok(()),
-                None if is_zero(now) => Ok(()),
-                Some(_) if is_zero(now) => field(out, b'z', &[at, len].concat()),
+                None if types::is_zero(now) => Ok(()),
+                Some(_) if types::is_zero(now) => field(out, b'z', &[at, len].concat()),
                 _ => put(out, &[b"w", &(16 + now.len() as u64).to_le_bytes(), &at, &len, now]),
             }
         })?;
@@ -345,7 +339,7 @@ fn runs(data: &[u8], sparse: u64) -> impl Iterator<Item = std::ops::Range<usize>
     let unit = usize::try_from(sparse).unwrap_or(usize::MAX).min(data.len().max(1));
     let mut at = 0;
     std::iter::from_fn(move || {
-        let has_data = |at: usize| !is_zero(&data[at..(at + unit).min(data.len())]);
+        let has_data = |at: usize| !types::is_zero(&data[at..(at + unit).min(data.len())]);
         while at < data.len() && !has_data(at) {
             at += unit;
         }

@@ -50,6 +50,7 @@ pub mod table;
 pub mod time;
 pub mod units;
 pub mod version;
+mod zeros;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};
 pub use crc::{crc32c, crc32c_continued};
@@ -93,3 +94,4 @@ pub use service_map::{Service, ServiceDaemon, ServiceMap};
 pub use stats::{ObjectStatCollection, ObjectStatSum, PgStat, PoolStat};
 pub use superblock::{CompatSet, OsdSuperblock};
 pub use time::{Timespan, UTime};
+pub use zeros::is_zero;

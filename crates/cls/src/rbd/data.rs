@@ -85,7 +85,7 @@ fn runs_of_data(data: &[u8], block: usize) -> Vec<(usize, usize)> {
     let mut start = 0;
     for block in data.chunks(block) {
         let end = start + block.len();
-        if block.iter().any(|b| *b != 0) {
+        if !types::is_zero(block) {
             match runs.last_mut() {
                 Some((_, last)) if start - *last < HOLE_MIN => *last = end,
                 _ => runs.push((start, end)),
