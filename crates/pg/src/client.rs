@@ -38,6 +38,8 @@ use crate::watch::{Effects, Expired};
 
 /// The connection of writes that no client asked for.
 const OWN: ConnId = ConnId(u64::MAX);
+/// Thousands of reads can queue behind a write. After this many, the OSD serves others before the PG's next step.
+const QUEUED_READS_MAX: usize = 8;
 
 /// A client's op, from its arrival to its answer.
 #[derive(Debug)]
@@ -260,12 +262,13 @@ impl Pg {
         self.finish(env);
     }
 
-    /// Tries all that is ready, until nothing is.
+    /// Tries all that is ready, except for the rest of a long queue of reads.
     pub(crate) fn run_ready(&mut self, env: &mut Env) {
         if let Role::Primary(p) = &mut self.role {
             p.start_awaited(&mut self.pg, env);
         }
-        while let Some(op) = self.pg.waiting.pop_ready() {
+        let mut reads_left = QUEUED_READS_MAX;
+        while let Some(op) = self.pg.waiting.pop_ready(&mut reads_left) {
             self.admit(env, op);
         }
     }

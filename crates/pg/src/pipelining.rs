@@ -64,7 +64,7 @@ impl PgCopy {
 
 impl Pg {
     pub(crate) fn has_lock_queues_to_step(&self) -> bool {
-        !self.pg.waiting.for_step.is_empty()
+        !self.pg.waiting.for_step.is_empty() || self.pg.waiting.has_unlocked()
     }
 
     /// Tries the first op in each queue that may be able to move on.

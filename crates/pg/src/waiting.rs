@@ -65,19 +65,26 @@ impl Waiting {
         std::iter::from_fn(|| queue.take(op.reqid)).collect()
     }
 
-    /// The next op to try.
-    pub fn pop_ready(&mut self) -> Option<ClientOp> {
+    /// The next op to try. Of the queues for locks, only `reads_left` more reads are taken: the rest keeps its place, as if
+    /// the last one still had the lock.
+    pub fn pop_ready(&mut self, reads_left: &mut usize) -> Option<ClientOp> {
         if let Some(op) = self.ready.pop() {
             return Some(op);
         }
-        while let Some(head) = self.unlocked.first() {
+        while let Some(head) = self.unlocked.first().filter(|_| *reads_left > 0) {
             if let Some(op) = self.for_lock.get_mut(head).and_then(OpQueue::pop) {
+                *reads_left -= usize::from(!op.access.write);
                 return Some(op);
             }
             self.for_lock.remove(head);
             self.unlocked.pop_first();
         }
         None
+    }
+
+    /// Whether [`Self::pop_ready`] has left ops in the queue for a lock that may be free.
+    pub fn has_unlocked(&self) -> bool {
+        !self.unlocked.is_empty()
     }
 
     pub fn requeue_for_lock(&mut self, head: &HObject) {
@@ -182,7 +189,7 @@ mod tests {
     fn a_queue_for_a_lock_is_tried_only_up_to_the_first_op_that_waits_again() {
         let (head, mut waiting) = (op(0).head(), Waiting::default());
         let now = Now { mono: Default::default(), wall: Default::default() };
-        let next = |waiting: &mut Waiting| waiting.pop_ready().map(|op| op.arrival);
+        let next = |waiting: &mut Waiting| waiting.pop_ready(&mut 1).map(|op| op.arrival);
         (1..=3).for_each(|n| waiting.hold_for_lock(now, op(n), head.clone()));
         waiting.requeue_for_lock(&head);
         waiting.hold_for_lock(now, op(4), head.clone());

@@ -129,10 +129,24 @@ fn a_replica_that_takes_no_pushes_holds_up_others_only_for_a_moment() {
 
 #[test]
 fn a_read_counts_with_its_real_size_once_that_is_known() {
-    let mut c = Cluster::new(1, 1, 1);
-    c.settle();
+    let mut c = settled(1);
     c.send_op(c.leader(), "o", put(&"x".repeat(3 << 20)));
     c.settle();
     c.send_op(c.leader(), "o", vec![types::OsdOp::call("rbd", "object_map_load", &[])]);
     assert_eq!(c.client_bytes, 3 << 20);
+}
+
+#[test]
+fn reads_that_queued_behind_a_write_are_answered_a_few_at_a_time_and_before_later_writes() {
+    let mut c = settled(1);
+    write(&mut c, "o");
+    let stat = types::OsdOp { op: types::op::STAT, ..Default::default() };
+    (0..500).for_each(|_| _ = c.send_op(c.leader(), "o", vec![stat.clone()]));
+    while c.answered().is_empty() {
+        c.step();
+    }
+    assert!(c.answered().len() < 100, "{}", c.answered().len());
+    write(&mut c, "o");
+    c.settle();
+    assert!(c.answered().len() == 502 && c.answered().is_sorted());
 }
