@@ -1,6 +1,9 @@
 //! Clients' operations on objects. This is the hot path: payloads are shared with the frame, and only names and the
 //! list of ops are allocated.
 
+use std::fmt::Debug;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use denc::{ByteStr, DecodeError, Decoder, Encoder};
 use types::osd_op::{OSD_OP_SIZE, OpArgs, OsdOp, op, osd_flag};
@@ -35,7 +38,20 @@ pub struct MOSDOp {
     pub features: u64,
     /// For the ops' data. Not a part of the encoding.
     pub known_crcs: KnownCrcs,
+    pub attachment: Attachment,
 }
+
+/// Something that the receiver keeps for as long as the request. It is neither encoded nor compared.
+#[derive(Debug, Clone, Default)]
+pub struct Attachment(pub Option<Arc<dyn Debug + Send + Sync>>);
+
+impl PartialEq for Attachment {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Attachment {}
 
 impl Default for MOSDOp {
     fn default() -> Self {
@@ -53,6 +69,7 @@ impl Default for MOSDOp {
             retry_attempt: -1,
             features: 0,
             known_crcs: KnownCrcs::NONE,
+            attachment: Attachment(None),
         }
     }
 }

@@ -1,11 +1,15 @@
 //! Which data of a message a PG will write, so that it can be compressed beforehand.
 //!
-//! Nobody has checked these messages yet. Appends and what object classes write are only known on replicas.
+//! Nobody has checked these messages yet. What appends, `writesame`, copies and most methods of classes write is only known
+//! on replicas.
 
+use bytes::Bytes;
 use denc::from_bytes;
 use messages::{Body, MOSDOp, MOSDRepOp, Message, PushOp};
 use os::{Algorithm, BLOCK, Coll, Payload, PoolCompression, Transaction, TxOp};
 use types::{OpArgs, OsdOp, SpgId, op};
+
+use crate::ops::Call;
 
 /// See [`node::Node::payloads`].
 pub fn payloads(pools: &PoolCompression, msg: &Message) -> Vec<Payload> {
@@ -35,20 +39,40 @@ fn has_several_blocks(payload: &Payload) -> bool {
 }
 
 fn of_request(m: &MOSDOp) -> Vec<Payload> {
-    let mut hints = None;
-    let payload = |o: &OsdOp| {
-        let off = match (o.op, &o.args) {
-            (op::WRITE, OpArgs::Extent { offset, .. }) => *offset,
-            (op::WRITEFULL, _) => 0,
-            (op::SETALLOCHINT, OpArgs::AllocHint { flags, .. }) => {
-                hints = Some(*flags);
-                return None;
+    let (mut payloads, mut hints) = (Vec::new(), None);
+    for o in &m.ops {
+        if let OpArgs::AllocHint { flags, .. } = o.args {
+            hints = Some(flags);
+        }
+        let payload = |(off, data)| Payload { coll: Coll::Pg(m.pgid), oid: m.hobj.head().into(), off, data, hints };
+        payloads.extend(written_by(o).into_iter().flatten().map(payload).filter(has_several_blocks));
+    }
+    payloads
+}
+
+/// Offsets and data.
+fn written_by(o: &OsdOp) -> Option<Vec<(u64, Bytes)>> {
+    match (o.op, &o.args) {
+        (op::WRITE, OpArgs::Extent { offset, .. }) => Some(vec![(*offset, o.indata.clone())]),
+        (op::WRITEFULL, _) => Some(vec![(0, o.indata.clone())]),
+        (op::CALL, _) => {
+            let Call { class, method, input } = Call::parse(o).ok()?;
+            match (class.name, method.name) {
+                ("rbd", "copyup") => Some(vec![(0, input)]),
+                ("rbd", "sparse_copyup") => {
+                    let (extents, data): (Vec<(u64, u64)>, Bytes) = from_bytes(input).ok()?;
+                    Some(split(extents.into_iter(), data).collect())
+                }
+                _ => None,
             }
-            _ => return None,
-        };
-        Some(Payload { coll: Coll::Pg(m.pgid), oid: m.hobj.head().into(), off, data: o.indata.clone(), hints })
-    };
-    m.ops.iter().filter_map(payload).filter(has_several_blocks).collect()
+        }
+        _ => None,
+    }
+}
+
+/// The offset and the data of each extent, as far as `data` has them.
+fn split(extents: impl Iterator<Item = (u64, u64)>, mut data: Bytes) -> impl Iterator<Item = (u64, Bytes)> {
+    extents.map_while(move |(off, len)| (len <= data.len() as u64).then(|| (off, data.split_to(len as usize))))
 }
 
 fn of_write(m: &MOSDRepOp) -> Vec<Payload> {
@@ -67,11 +91,9 @@ fn of_write(m: &MOSDRepOp) -> Vec<Payload> {
 }
 
 fn of_push(coll: Coll, push: &PushOp) -> impl Iterator<Item = Payload> {
-    let (mut rest, hints) = (push.data.clone(), Some(push.recovery_info.oi.alloc_hint_flags));
-    push.data_included.iter().map_while(move |(off, len)| {
-        let data = (len <= rest.len() as u64).then(|| rest.split_to(len as usize))?;
-        Some(Payload { coll, oid: push.soid.clone().into(), off, data, hints })
-    })
+    let hints = Some(push.recovery_info.oi.alloc_hint_flags);
+    let payload = move |(off, data)| Payload { coll, oid: push.soid.clone().into(), off, data, hints };
+    split(push.data_included.iter(), push.data.clone()).map(payload)
 }
 
 #[cfg(test)]
@@ -106,5 +128,14 @@ mod tests {
         let pushes = vec![PushOp { data: vec![1; 12_000].into(), data_included, ..PushOp::default() }];
         let found = of(Algorithm::Zlib, MOSDPGPush { pushes, ..MOSDPGPush::default() });
         assert_eq!(found, [(0, 5000, Some(0)), (10_000, 6000, Some(0))]);
+    }
+
+    #[test]
+    fn what_a_cloned_image_copies_from_its_parent_counts() {
+        let call = |method, input: &[u8]| MOSDOp { ops: vec![OsdOp::call("rbd", method, input)], ..MOSDOp::default() };
+        let data = Bytes::from(vec![1; 9000]);
+        assert_eq!(of(Algorithm::Zlib, call("copyup", &data)), [(0, 9000, None)]);
+        let sparse = denc::to_bytes(&(vec![(0_u64, 1000_u64), (50_000, 8000)], data), 0);
+        assert_eq!(of(Algorithm::Zlib, call("sparse_copyup", &sparse)), [(50_000, 8000, None)]);
     }
 }

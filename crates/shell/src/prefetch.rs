@@ -7,7 +7,8 @@
 //! Invariants:
 //! - The messages of a connection stay in order, except for pings, and come before its end. To the node, a prefetch is like
 //!   a slow network.
-//! - Of a client, only requests are held, and they count against the node's room.
+//! - Of a client, only requests are held, and they count against the node's room. When it disconnects, they are dropped
+//!   from the first one on that is not compressed yet: the node would have to compress all of them at once.
 //! - After [`HELD_MAX`], a message no longer waits for the disk: the node does. Otherwise an OSD whose disk hangs would
 //!   look healthy.
 
@@ -15,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use messages::{Body, MOSDOp, Message};
+use messages::{Attachment, Body, MOSDOp, Message};
 use node::{ConnId, Endpoint, Input, Token};
 use os::{Access, Payload, Residency};
 
@@ -131,10 +132,11 @@ impl Prefetching {
             Input::Message { msg: Message { body: Body::MPing(_), .. }, .. } => return Some(input),
             // A new session between OSDs may replace any other.
             Input::Connected { via: Endpoint::Cluster, .. } => self.release_all_of_osds(),
-            Input::Message { conn, .. }
-            | Input::Connected { conn, .. }
-            | Input::Reset { conn }
-            | Input::RemoteReset { conn } => {
+            Input::Reset { conn } => {
+                self.release_while(conn, |held| held.cost.is_none() || !held.awaits_compression);
+                self.drop_held(conn);
+            }
+            Input::Message { conn, .. } | Input::Connected { conn, .. } | Input::RemoteReset { conn } => {
                 self.release_while(conn, |_| true);
             }
             _ => return Some(input),
@@ -155,7 +157,7 @@ impl Prefetching {
         now: Duration,
         conn: ConnId,
         via: Endpoint,
-        msg: Message,
+        mut msg: Message,
         Needs { seen, missing, payloads }: Needs,
     ) {
         let cost = match &msg.body {
@@ -170,6 +172,10 @@ impl Prefetching {
         }
         if let Some(payloads) = &payloads {
             self.compression.add(id, payloads, cost.is_some());
+            // A request may have to wait in the node, too.
+            if let Body::MOSDOp(m) = &mut msg.body {
+                m.attachment = Attachment(Some(Arc::new(Arc::clone(payloads))));
+            }
         }
         let held = Held { number, via, msg, since: now, cost, seen, awaits_disk, payloads, awaits_compression };
         if let Some(cost) = held.cost {
@@ -234,9 +240,15 @@ impl Prefetching {
 
     /// The node has closed a connection, and expects nothing more from it.
     pub fn drop_conn(&mut self, conn: ConnId) {
-        self.release_while(conn, |_| true);
+        self.drop_held(conn);
         self.osds.remove(&conn);
         self.released.retain(|input| !matches!(input, Input::Message { conn: of, .. } | Input::Connected { conn: of, .. } if *of == conn));
+    }
+
+    fn drop_held(&mut self, conn: ConnId) {
+        for cost in self.held.remove(&conn).into_iter().flatten().filter_map(|held| held.cost) {
+            (self.requests, self.bytes) = (self.requests - 1, self.bytes - cost);
+        }
     }
 
     fn release_while(&mut self, conn: ConnId, may_go: impl Fn(&Held) -> bool) {
@@ -437,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_waits_for_its_compression_however_long_and_keeps_the_result_until_it_is_handled() {
+    fn a_write_waits_for_its_compression_however_long_and_keeps_the_result_until_its_end() {
         let mut p = Prefetching::default();
         assert_eq!(
             [(1, "cold large"), (1, "a"), (2, "b")].map(|(conn, o)| write(&mut p, conn, o)),
@@ -451,8 +463,10 @@ mod tests {
         p.compressed(id);
         assert_eq!((released(&mut p).len(), p.next_deadline()), (0, Some(NOW + HELD_MAX)));
         p.wake(NOW + HELD_MAX);
-        assert!(p.next_released().is_some() && data.strong_count() == 1);
-        assert_eq!((released(&mut p), data.strong_count()), (vec!["a".to_owned()], 0));
+        let request = p.next_released();
+        assert_eq!((released(&mut p), data.strong_count()), (vec!["a".to_owned()], 1));
+        drop(request);
+        assert_eq!(data.strong_count(), 0);
     }
 
     #[test]
@@ -469,5 +483,14 @@ mod tests {
             p.compressed(id);
             assert_eq!(released(&mut p), ["large"]);
         }
+    }
+
+    #[test]
+    fn the_node_is_not_left_to_compress_the_writes_of_a_client_that_is_gone() {
+        let mut p = Prefetching::default();
+        ["cold", "large", "a"].into_iter().for_each(|name| assert!(!write(&mut p, 1, name)));
+        p.admit(NOW, &Store, &accesses, &payloads, Input::Reset { conn: ConnId(1) });
+        assert_eq!(released(&mut p), ["cold", "Reset { conn: conn#1 }"]);
+        assert_eq!((p.room(1000), p.compression.start().unwrap().1.strong_count()), (1000, 0));
     }
 }

@@ -45,7 +45,7 @@ mod write;
 mod xxhash;
 
 pub use access::Access;
-pub(crate) use access::calls;
+pub(crate) use access::{Call, calls};
 pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub use precheck::execute;
 pub use scrub_writes::{clear_overlaps, record_chosen, record_digests, record_replaced, record_snapset, unshare_head};
