@@ -296,8 +296,13 @@ impl Encode for Onode {
     }
 }
 
+/// Values are copied out of a larger row. Otherwise a small one would keep all of it in the cache, uncounted, after the others
+/// have changed.
+const SHARED_ROW_MAX: usize = 1024;
+
 impl Decode for Onode {
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+        let is_large = d.remaining() > SHARED_ROW_MAX;
         let version = d.u8()?;
         if !(VERSION..=WITH_PATCHES).contains(&version) {
             return Err(DecodeError::TooNew { what: "onode", compat: version, known: WITH_PATCHES });
@@ -308,7 +313,15 @@ impl Decode for Onode {
         let (patches, has_space) =
             if version >= WITH_PATCHES { (d.get()?, d.bool()?) } else { (SortedMap::new(), version == WITH_SPACE) };
         let (held, borrowed) = if has_space { (Some(d.get()?), d.get()?) } else { Default::default() };
-        Ok(Self { id, size, omap_id, attrs, patches, omap_header, inline, chunked, borrowed, held, hints })
+        let mut onode = Self { id, size, omap_id, attrs, patches, omap_header, inline, chunked, borrowed, held, hints };
+        if is_large {
+            onode
+                .attrs
+                .values_mut()
+                .chain([&mut onode.omap_header])
+                .for_each(|value| *value = Bytes::copy_from_slice(value));
+        }
+        Ok(onode)
     }
 }
 
@@ -321,4 +334,18 @@ pub fn parse_chunk_key(key: &[u8]) -> Option<(u64, u32)> {
 /// The key of a chunk row.
 pub fn chunk_key(id: u64, chunk: u64) -> Vec<u8> {
     crate::key::numbered(id, &(chunk as u32).to_be_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_row_is_not_kept_alive_by_its_onode() {
+        let attrs = [("large".into(), vec![1; 60_000].into()), ("small".into(), "x".into())].into();
+        let row =
+            Bytes::from(denc::to_bytes(&Onode { attrs, omap_header: "h".into(), ..Onode::default() }, 0).to_vec());
+        let onode: Onode = denc::from_bytes(row.clone()).unwrap();
+        assert!(row.is_unique() && onode.attrs.len() == 2);
+    }
 }

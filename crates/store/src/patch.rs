@@ -183,7 +183,9 @@ impl Decode for Patch {
         let (base, base_len, count) = (d.u64()?, d.u32()? as usize, d.count(KEPT_BYTES)?);
         let mut number = || d.u32().map(|n| n as usize);
         let kept = (0..count).map(|_| Ok(Kept { at: number()?, old_at: number()?, len: number()? }));
-        Ok(Self { base, base_len, kept: kept.collect::<Result<_, DecodeError>>()?, rest: d.get()? })
+        let kept = kept.collect::<Result<_, DecodeError>>()?;
+        // A slice would keep the onode's whole row alive.
+        Ok(Self { base, base_len, kept, rest: Bytes::copy_from_slice(&d.blob()?) })
     }
 }
 
