@@ -343,6 +343,7 @@ impl Osd {
         self.scrubs.pace.measure(cx.now.mono, self.tracker.counts().latency());
         self.scrubs.set_recovering(self.recovery.is_busy());
         self.trim_maps(cx);
+        self.trim_idle_log(cx);
         self.repeat_late_requests(cx);
         self.client_room.check(cx.now.mono, self.pgs.values().flat_map(Pg::counted_ops));
         self.warn_of_slow_ops(cx.now);

@@ -2,6 +2,7 @@
 //! requests in flight, and changes that wait for a checkpoint.
 
 use node::Output;
+use pg::Pg;
 
 use crate::Osd;
 use crate::context::Cx;
@@ -21,6 +22,13 @@ impl Osd {
     /// Tells the store the size of its caches.
     pub(crate) fn update_cache_bytes(&self, cx: &mut Cx) {
         cx.out.push(Output::CacheBytes(cache_bytes(self.cfg.u64("osd_memory_target"))));
+    }
+
+    /// Trims the log of one PG that exceeds its share and has no writes to do that. All at once would hold up clients.
+    pub(crate) fn trim_idle_log(&mut self, cx: &mut Cx) {
+        if let Some((&id, _)) = self.pgs.iter().find(|(_, pg)| pg.has_idle_log_to_trim(&self.pg_cfg)) {
+            self.with_pg(cx, id, Pg::trim_idle_log);
+        }
     }
 }
 

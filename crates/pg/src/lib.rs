@@ -43,6 +43,7 @@ mod inspect;
 mod interval;
 mod lease;
 mod log;
+mod log_trim;
 mod log_write;
 mod lost;
 mod lost_writes;

@@ -98,6 +98,7 @@ impl Replica {
             Body::MOSDPGInfo2(m) => self.on_info(pg, env, from, *m),
             Body::MOSDPGLog(m) => self.on_log(pg, env, from, *m),
             Body::MOSDPGLease(m) => self.on_lease(pg, env, from, m),
+            Body::MOSDPGTrim(m) => self.on_trim(pg, env, from, &m),
             Body::MRecoveryReserve(m) => self.on_recovery_reserve(pg, env, from, &m),
             Body::MBackfillReserve(m) => self.on_backfill_reserve(pg, env, from, &m),
             Body::MOSDPGScan(m) => self.on_scan(pg, env, from, *m),

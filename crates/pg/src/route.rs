@@ -17,7 +17,7 @@ pub fn route(msg: &Message) -> Option<(SpgId, Epoch)> {
         Body::MOSDPGLog(m) => (m.spgid(), m.epoch),
         Body::MOSDPGLease(m) => (m.spgid, m.epoch),
         Body::MOSDPGLeaseAck(m) => (m.spgid, m.epoch),
-        // Replicas of earlier releases report with it how far they are complete; nothing depends on it.
+        // Replicas of earlier releases also send it, to report how far they are complete; primaries ignore that.
         Body::MOSDPGTrim(m) => (m.pgid, m.epoch),
         Body::MOSDPGRemove(m) => (*m.pg_list.first()?, m.epoch),
         Body::MRecoveryReserve(m) => (m.pgid, m.query_epoch),

@@ -139,7 +139,7 @@ fn a_read_counts_with_its_real_size_once_that_is_known() {
 #[test]
 fn reads_that_queued_behind_a_write_are_answered_a_few_at_a_time_and_before_later_writes() {
     let mut c = settled(1);
-    write(&mut c, "o");
+    c.send_op(c.leader(), "o", put("x"));
     let stat = types::OsdOp { op: types::op::STAT, ..Default::default() };
     (0..500).for_each(|_| _ = c.send_op(c.leader(), "o", vec![stat.clone()]));
     while c.answered().is_empty() {
@@ -147,6 +147,5 @@ fn reads_that_queued_behind_a_write_are_answered_a_few_at_a_time_and_before_late
     }
     assert!(c.answered().len() < 100, "{}", c.answered().len());
     write(&mut c, "o");
-    c.settle();
     assert!(c.answered().len() == 502 && c.answered().is_sorted());
 }
