@@ -9,6 +9,7 @@ use types::{EVersion, Epoch, HObject, OsdId, PastIntervals, PgInfo, PgPool, PgQu
 
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
+use crate::given_up::GivenUp;
 use crate::interval::members;
 use crate::lease::Readable;
 use crate::missing::Missing;
@@ -108,6 +109,7 @@ impl Primary {
         };
         self.enter(pg, env, Phase::Active(active));
         self.queue_removed_snaps(pg);
+        self.given_up = GivenUp::of_log(&pg.log);
         pg.contexts.set_limit(env.cfg.contexts_of_pg());
         self.need_up_thru = false;
         pg.activate_self();

@@ -471,6 +471,7 @@ impl Primary {
         {
             return self.wait_for_object(pg, env, op, clone);
         }
+        let Some(mut op) = self.correct_before(pg, env, op, &head) else { return };
         if op.access.write_ordered() && self.scrub.blocks(&head) {
             op.delayed(env.now, "waiting for scrub");
             return pg.waiting.for_scrub.push(op);
@@ -598,7 +599,7 @@ impl Primary {
     ) -> bool {
         // What a client's write would wait for.
         let absent = pg.missing.contains(head) || self.recovery.is_settling(head);
-        let whole = !absent && self.missing_loc.needs(head).is_none();
+        let whole = !absent && self.missing_loc.needs(head).is_none() && !self.given_up.contains(head);
         let taken = self.scrub.blocks(head) || self.backfill.is_awaited(head) || self.scrub.repairs.awaits_lock(head);
         if !self.serves(pg) || !whole || taken || !pg.contexts.try_lock(head, Lock::Write) {
             return false;

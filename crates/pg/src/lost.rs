@@ -129,6 +129,7 @@ impl Primary {
     fn give_up_object(&mut self, pg: &mut PgCopy, env: &mut Env, soid: HObject, how: Lost) {
         let Some(item) = self.missing_loc.needs(&soid).cloned() else { return };
         pg.info.stats.stats_invalid = true;
+        self.given_up.add(&soid);
         let holders = self.newest_held(pg, env, &soid, item.need);
         let back_to = holders.first().map(|(v, _)| *v).filter(|_| how == Lost::Revert);
         let version = pg.next_version();
@@ -273,6 +274,8 @@ impl PgCopy {
     /// A replica lacks an object that was given up as well.
     pub(crate) fn note_lost(&mut self, m: &MOSDRepOp, entries: &[LogEntry]) {
         for e in entries.iter().filter(|e| matches!(e.op, LogOp::LostRevert | LogOp::LostDelete)) {
+            // The rest of it will never come, and must not keep space from other objects.
+            self.drop_temp_object(&e.soid);
             if e.soid <= self.info.last_backfill && e.version <= m.version {
                 self.missing.add_next_event(e);
                 self.contexts.forget(&e.soid);

@@ -269,7 +269,10 @@ impl Pg {
         self.run_ready(env);
         self.step_lock_queues(env);
         let more = match &mut self.role {
-            Role::Primary(p) => p.trim_some(&mut self.pg, env) | p.step_salvage(&mut self.pg, env),
+            Role::Primary(p) => {
+                let pg = &mut self.pg;
+                p.correct_next_family(pg, env) | p.trim_some(pg, env) | p.step_salvage(pg, env)
+            }
             Role::Replica(_) | Role::Deleting(_) => false,
             Role::Failed => return false,
         };
@@ -286,6 +289,7 @@ impl Pg {
                 p.trim.is_runnable(now)
                     || p.scrub.is_runnable(now)
                     || p.is_salvage_due(now)
+                    || p.next_family_to_correct(&self.pg).is_some()
                     || self.has_lock_queues_to_step()
             }
             Role::Replica(r) => r.scrub.is_runnable(),

@@ -13,6 +13,7 @@ use crate::backfill::Backfill;
 use crate::choose::LEAVES_OUT_FULL;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
+use crate::given_up::GivenUp;
 use crate::missing::Missing;
 use crate::missing_loc::MissingLoc;
 use crate::peering::Peering;
@@ -111,6 +112,7 @@ pub(crate) struct Primary {
     pub trim: SnapTrim,
     pub scrub: Scrub,
     pub unanswered: Unanswered,
+    pub given_up: GivenUp,
     pub salvage: Option<Box<Salvage>>,
     pub resend: Resend,
 }
@@ -128,6 +130,7 @@ impl Primary {
             blocked_by: SortedSet::new(),
             missing_loc: MissingLoc::default(),
             recovery: Recovery::default(),
+            given_up: GivenUp::default(),
             backfill: Backfill::default(),
             repops: RepOps::default(),
             trim_to: EVersion::ZERO,

@@ -86,6 +86,12 @@ impl Recovery {
         matches!(self.objects.get(soid), Some(Work::Landing | Work::Delete(_)))
     }
 
+    /// A member of a head's family for which [`Self::is_settling`] holds.
+    pub fn settling_in_family(&self, head: &HObject) -> Option<&HObject> {
+        let family = self.objects.range(head.with_snap(0)..=head.clone());
+        family.map(|(soid, _)| soid).find(|soid| self.is_settling(soid))
+    }
+
     /// Whether another member of the object's family is being fetched or sent: the next one can share data with it.
     pub fn is_family_busy(&self, soid: &HObject) -> bool {
         let mut family = self.objects.range(soid.with_snap(0)..=soid.head());

@@ -228,6 +228,7 @@ impl Primary {
             && !self.scrub.is_active()
             // Otherwise recovery could restore a clone that has just been trimmed.
             && self.missing_loc.all().next().is_none()
+            && self.given_up.is_empty()
             && !pg.map.test_flag(osdmap_flag::NOSNAPTRIM)
             && !pg.is_premerge()
     }

@@ -48,9 +48,11 @@ pub use access::Access;
 pub(crate) use access::{Call, calls};
 pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub use precheck::execute;
-pub use scrub_writes::{clear_overlaps, record_chosen, record_digests, record_replaced, record_snapset, unshare_head};
+pub use scrub_writes::{
+    clear_overlaps, record_chosen, record_digests, record_rebuilt, record_replaced, record_snapset, unshare_head,
+};
 pub(crate) use snapset_splices::SPLICES_ATTRS;
-pub use trim::{TrimError, clones_to_remove, trim_clone};
+pub use trim::{TrimError, clones_to_remove, remove_whiteout, trim_clone};
 pub use watch::{record_silence, remove_watches};
 
 /// The state of the PG and the request that ops depend on.

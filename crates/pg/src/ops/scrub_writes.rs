@@ -136,6 +136,19 @@ pub fn record_snapset(env: &mut OpEnv, head: &HObject, snapset: SnapSet) -> Resu
     Ok(Some(ws))
 }
 
+/// As [`record_snapset`], but a head without a version is created, as a whiteout.
+///
+/// # Errors
+/// If its info cannot be read.
+pub fn record_rebuilt(env: &mut OpEnv, head: &HObject, snapset: SnapSet) -> Result<Option<Box<WriteSet>>, ReadError> {
+    let Some(mut ws) = record_snapset(env, head, snapset)? else { return Ok(None) };
+    if let Some(created) = ws.log.iter_mut().find(|entry| entry.prior_version.is_zero()) {
+        created.clean_regions.mark_fully_dirty();
+        (ws.stats.num_objects, ws.stats.num_whiteouts) = (1, 1);
+    }
+    Ok(Some(ws))
+}
+
 /// Clears the overlaps of the newest clone up to `since` and of all later ones. `None` if they are empty already. The
 /// caller holds the lock.
 ///

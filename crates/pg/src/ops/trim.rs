@@ -80,6 +80,13 @@ pub fn trim_clone(env: &mut OpEnv, clone: &HObject, snap: SnapId) -> Result<Box<
     Ok(trim.write)
 }
 
+/// Removes a whiteout that has lost its last clone in another way. The caller holds the lock.
+pub fn remove_whiteout(env: &OpEnv, head: &ObjectInfo) -> Box<WriteSet> {
+    let mut trim = Trim::new(env);
+    trim.remove(head);
+    trim.write
+}
+
 /// The clones that [`trim_clone`] will probably remove. `is_removed` includes the snapshot that is trimmed.
 pub fn clones_to_remove(set: &SnapSet, clone: SnapId, is_removed: impl Fn(&SnapId) -> bool) -> Vec<SnapId> {
     if !set.clone_snaps.get(&clone).is_some_and(|snaps| snaps.iter().all(&is_removed)) {

@@ -44,7 +44,7 @@ impl DigestUpdate {
 impl Primary {
     /// Makes a write to an object, or a clone, of `head`'s family. Returns its number; `None` if the object is in use or
     /// there is nothing to write.
-    pub(super) fn write_internally(
+    pub(crate) fn write_internally(
         &mut self,
         pg: &mut PgCopy,
         env: &mut Env,

@@ -6,6 +6,7 @@
 mod caps;
 mod cluster;
 mod compare;
+mod lost_sweep;
 mod memory;
 mod pg_num;
 mod query;
@@ -410,6 +411,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["unlistable", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_unlistable(*on == "on"),
         // Removes an object, or one of its clones, from a disk.
         ["vanish", osd, name] => c.vanish(num(osd), name, None),
+        ["vanish", osd, name, "head"] => c.vanish(num(osd), name, Some(types::SNAP_HEAD)),
         ["vanish", osd, name, clone] => c.vanish(num(osd), name, Some(num(clone) as u64)),
         // `osd purge`
         ["purge", osd] => {
