@@ -61,15 +61,18 @@ pub(super) fn find_for_read(
     snap: SnapId,
     map_to_clone: bool,
 ) -> Step<Found> {
-    let is_removed = env.removed_snaps.is_some_and(|r| r.contains(snap)) || env.purged_snaps.contains(snap);
-    let is_image = IMAGE_DATA_PREFIXES.iter().any(|prefix| head.oid.as_bytes().starts_with(prefix));
-    if !is_removed || !is_image || map_to_clone {
+    if !is_removed_snap_of_image(env, head, snap) || map_to_clone {
         return find(env, head, snapset, snap, map_to_clone);
     }
     match snapset.clones.iter().find(|c| **c >= snap) {
         Some(clone) => available(env, head.with_snap(*clone)).map(Found::Object),
         None => Ok(Found::Object(head.clone())),
     }
+}
+
+fn is_removed_snap_of_image(env: &OpEnv, head: &HObject, snap: SnapId) -> bool {
+    let is_removed = env.removed_snaps.is_some_and(|r| r.contains(snap)) || env.purged_snaps.contains(snap);
+    is_removed && IMAGE_DATA_PREFIXES.iter().any(|prefix| head.oid.as_bytes().starts_with(prefix))
 }
 
 fn available(env: &OpEnv, clone: HObject) -> Step<HObject> {
@@ -209,6 +212,11 @@ impl Exec<'_, '_> {
     /// `ROLLBACK`: restores the head to its state at a snapshot, deleting it if it did not exist then.
     pub fn rollback(&mut self, snap: SnapId) -> Step {
         let head = self.soid().clone();
+        // Ceph deletes the object, so removing the snapshot during a rollback would erase the rest of the image. librbd takes
+        // ENOENT for success.
+        if is_removed_snap_of_image(self.env, &head, snap) {
+            return Err(EINVAL.into());
+        }
         let found = match self.before.exists {
             true => find(self.env, &head, &self.snapset, snap, false)?,
             false => Found::Nothing,

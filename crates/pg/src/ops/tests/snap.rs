@@ -219,6 +219,19 @@ fn a_removed_snapshot_of_an_image_shows_the_next_state_that_exists() {
 }
 
 #[test]
+fn an_image_is_not_rolled_back_to_a_removed_snapshot() {
+    let (mut r, image) = (Rig::new(), "rbd_data.1.0");
+    assert_eq!(r.run(image, vec![append("a")]), 0);
+    r.snaps(2, &[2]);
+    assert_eq!(r.run(image, vec![append("b")]), 0);
+    r.removed_snaps = [(2, 1)].into_iter().collect();
+    assert_eq!((r.roll_back(image, 2), r.size(image)), (-EINVAL, Ok(2)));
+    r.trim(image, 2, 2);
+    r.purged_snaps = std::mem::take(&mut r.removed_snaps);
+    assert_eq!((r.roll_back(image, 2), r.size(image)), (-EINVAL, Ok(2)));
+}
+
+#[test]
 fn trimming_a_clone_reduces_the_overlap_of_the_next_older_one() {
     let mut r = family();
     let overlap = |r: &Rig, clone| r.snapset("o").clone_overlap[&clone].iter().collect::<Vec<_>>();
