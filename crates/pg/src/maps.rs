@@ -85,7 +85,7 @@ impl Pg {
                 p.release_reservations(&self.pg, env);
                 p.stop_trimming(&mut self.pg, env);
                 p.abandon_choices(&mut self.pg);
-                self.pg.scrub_request = self.pg.scrub_request.or(p.scrub.interrupted());
+                self.pg.request_scrub(p.scrub.interrupted());
             }
             Role::Replica(r) => r.release_slot(env),
             Role::Deleting(_) | Role::Failed => (),

@@ -44,7 +44,7 @@ impl Primary {
         self.scrub.bad_snapsets = if repair { found.bad_snapsets } else { Default::default() };
         if repair && !kind.deep && found.objects.count > 0 {
             // A shallow scrub does not know enough for a repair, so a deep one follows.
-            pg.scrub_request.get_or_insert(Kind { deep: true, urgency: Urgency::Repair, ..kind });
+            pg.request_scrub(Some(Kind { deep: true, urgency: Urgency::Repair, ..kind }));
         } else if repair {
             let has_fallen = bad_before.is_none_or(|before| found.objects.count < before);
             self.scrub.too_many = (found.objects.postponed > 0 && has_fallen).then_some(found.objects.count);

@@ -108,6 +108,24 @@ impl Kind {
         !running.requested || self.repair && !running.repair || does_as_much && self.urgency > running.urgency
     }
 
+    /// One scrub that does what both would. But a request does not make an automatic repair do more than it may.
+    fn with(self, other: Self) -> Self {
+        if self.requested != other.requested {
+            return if self.requested { self } else { other };
+        }
+        Self {
+            deep: self.deep || other.deep,
+            repair: self.repair || other.repair,
+            requested: self.requested,
+            is_queued: self.is_queued && other.is_queued,
+            urgency: self.urgency.max(other.urgency),
+        }
+    }
+
+    fn is_for_damage(self) -> bool {
+        self.repair && self.requested || self.urgency == Urgency::Repair
+    }
+
     /// The name in messages.
     fn mode(self) -> &'static str {
         match (self.repair && self.requested, self.deep) {
@@ -376,7 +394,7 @@ impl Primary {
 
     /// Ends the current scrub, if any. One that was requested runs again later.
     pub(crate) fn postpone_scrub(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        pg.scrub_request = self.scrub.interrupted().or(pg.scrub_request);
+        pg.request_scrub(self.scrub.interrupted());
         self.abort_scrub(pg, env);
     }
 

@@ -270,7 +270,7 @@ impl Primary {
         let Some(summary) = self.scrub.repairs.finish() else { return };
         self.scrub.repair_failed = summary.requested && !summary.is_complete;
         if std::mem::take(&mut self.scrub.scrub_again) && (summary.is_complete || self.scrub.too_many.is_some()) {
-            pg.scrub_request.get_or_insert(Kind::REPAIR);
+            pg.request_scrub(Some(Kind::REPAIR));
             self.scrub.next_check = Some(env.now.mono);
         }
         let level = if summary.is_complete { Level::Info } else { Level::Error };

@@ -68,7 +68,7 @@ impl Pg {
     /// `pg scrub`, `pg deep-scrub` and `pg repair` (`MOSDScrub2`).
     pub fn order_scrub(&mut self, env: &mut Env, m: &MOSDScrub2) {
         self.as_primary(env, |p, pg, env| {
-            pg.scrub_request = Some(Kind::request(m.deep, m.repair, m.scrub_pgs.len() > 1));
+            pg.request_scrub(Some(Kind::request(m.deep, m.repair, m.scrub_pgs.len() > 1)));
             p.scrub.next_check = Some(env.now.mono);
             p.start_due_scrub(pg, env);
         });
@@ -94,6 +94,13 @@ impl Pg {
             Dump::obj().with("deep", deep).with("stamp", Dump::text(stamp))
         });
         done.ok_or_else(|| (EPERM, "Not primary".into()))
+    }
+}
+
+impl PgCopy {
+    /// Adds to the scrub that is waiting to start: a request for less must not cancel a repair.
+    pub(crate) fn request_scrub(&mut self, kind: Option<Kind>) {
+        self.scrub_request = self.scrub_request.into_iter().chain(kind).reduce(Kind::with);
     }
 }
 
