@@ -37,6 +37,8 @@ use crate::snap_map::CloneSearch;
 /// The pause after a round on a hard disk under client load, as a multiple of the round's duration, and its limit.
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long to wait if a scrub keeps writes from the next clone.
+const SCRUB_PAUSE: Duration = Duration::from_millis(100);
 /// How many snapshots without clones are purged in one step, after one that is trimmed.
 const EMPTY_SNAPS_MAX: usize = 100;
 /// How many ranges of purged snapshots a PG remembers.
@@ -225,7 +227,7 @@ impl Primary {
     fn can_trim(&self, pg: &PgCopy) -> bool {
         !self.trim.queue.is_empty()
             && self.is_clean(pg)
-            && !self.scrub.is_active()
+            && self.scrub.permits_trimming()
             // Otherwise recovery could restore a clone that has just been trimmed.
             && self.missing_loc.all().next().is_none()
             && self.given_up.is_empty()
@@ -345,10 +347,14 @@ impl Primary {
 
     fn trim_clones(&mut self, pg: &mut PgCopy, env: &mut Env, clones: &[HObject]) {
         let mut in_flight = SortedSet::new();
-        let mut locked = None;
+        let (mut locked, mut is_scrubbed) = (None, false);
         self.trim.last = clones.first().cloned();
         for clone in clones {
             let head = clone.head();
+            is_scrubbed = self.scrub.blocks(&head);
+            if is_scrubbed {
+                break;
+            }
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.
             let yields = !in_flight.is_empty() && pg.waiting.is_lock_wanted(&head);
             if yields || self.scrub.repairs.awaits_lock(&head) || !pg.contexts.try_lock(&head, Lock::Write) {
@@ -383,6 +389,7 @@ impl Primary {
         match locked {
             _ if !in_flight.is_empty() => self.set_trim_state(pg, env, State::WaitRepops(in_flight)),
             _ if self.trim.error => self.pause_trimming(pg, env),
+            _ if is_scrubbed => self.trim.state = State::WaitTrimTimer { until: env.now.mono + SCRUB_PAUSE },
             Some(head) => {
                 self.trim.awaited = Some(head.clone());
                 self.set_trim_state(pg, env, State::WaitRWLock(head));

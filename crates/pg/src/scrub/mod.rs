@@ -194,9 +194,16 @@ impl Scrub {
         [run, self.next_check, self.repairs.next_start()].into_iter().flatten().min()
     }
 
-    /// Whether objects are being scrubbed. Snapshots are trimmed afterwards.
+    /// Whether objects are being scrubbed.
     pub fn is_active(&self) -> bool {
         self.run.as_ref().is_some_and(|r| !r.is_reserving())
+    }
+
+    /// Whether snapshots may be trimmed. Unlike in Ceph, that goes on beside a scrub, which can take hours under load. But it
+    /// builds on the primary's copies, so it waits if the PG is believed or found to be damaged.
+    pub fn permits_trimming(&self) -> bool {
+        let is_suspect = |run: &Run| run.kind.is_for_damage() || run.found.shallow > 0 || run.found.deep > 0;
+        !self.run.as_ref().is_some_and(is_suspect)
     }
 
     /// Whether writes to this object and its clones must wait.
