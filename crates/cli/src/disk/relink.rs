@@ -5,15 +5,18 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use store::Role;
 
 use super::{place, scan};
 use crate::osd_folder::written_uuid;
 
+/// A second link to the main device, for an OSD of which nothing else says that it has one.
+const LAST_BLOCK: &str = "block.last";
+
 /// Corrects each link in an OSD's folder that does not lead to its store, if another device of this machine has it. Also
-/// restores lost links if the OSD `has_disk` or another link is left, because it would begin an empty store without them. Others
-/// need not wait for the disks of this machine.
+/// restores lost links if the OSD `has_disk`, had one at its last start, or another link is left, because it would begin an
+/// empty store without them. Others need not wait for the disks of this machine.
 ///
 /// # Errors
 /// If a link cannot be replaced, several devices have its store, or none has that of a lost link.
@@ -29,27 +32,49 @@ fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>)
         let main = || store::identify(&data.join(Role::Block.link())).filter(|_| role != Role::Block);
         found.is_some_and(|found| !main().is_some_and(|main| main.uuid == found.uuid && found.is_outdated(&main)))
     };
-    let has_disk = has_disk || Role::ALL.iter().any(|role| data.join(role.link()).is_symlink());
+    let last = std::fs::read_link(data.join(LAST_BLOCK)).ok().map(|to| data.join(to));
+    let had_disk = has_disk || last.is_some() || Role::ALL.iter().any(|role| data.join(role.link()).is_symlink());
     // The folder of an OSD without a disk is a link.
-    let are_lost = has_disk && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
+    let are_lost = had_disk && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
     for role in Role::ALL {
         let link = data.join(role.link());
         if !are_lost && !link.is_symlink() || is_its(&link, role) {
             continue;
         }
-        let all: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
+        let mut all: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
+        if all.is_empty() {
+            // It may be a file, which is not among the devices.
+            all.extend(last.clone().filter(|device| is_its(device, role)));
+        }
         if let Some(device) = only_one(&all, &link)? {
             tracing::info!("{} has another name now: {}", link.display(), device.display());
             place::link(&place::stable_name(device), &link)?;
         } else if are_lost && role == Role::Block {
+            let command = if has_disk {
+                "disk replace".to_owned()
+            } else {
+                format!("store mkfs --dir {} --block …", data.display())
+            };
             bail!(
                 "{} is missing, and no disk of this host has that store: attach the disk, or give the OSD a new one with \
-                 `spirula disk replace`",
+                 `spirula {command}`",
                 link.display()
             );
         }
     }
+    if !has_disk && let Err(e) = remember_block(data) {
+        tracing::warn!("{e:#}");
+    }
     Ok(())
+}
+
+fn remember_block(data: &Path) -> Result<()> {
+    let last = data.join(LAST_BLOCK);
+    match std::fs::read_link(data.join(Role::Block.link())).ok() {
+        now if now == std::fs::read_link(&last).ok() => Ok(()),
+        Some(device) => place::link(&device, &last),
+        None => std::fs::remove_file(&last).with_context(|| format!("cannot remove {}", last.display())),
+    }
 }
 
 /// The device for a link, of all that have its part of the store.
@@ -127,6 +152,30 @@ mod tests {
         let with = relink_among(&data, false, &Vec::new);
         fs::remove_dir_all(&data).unwrap();
         assert!(without.is_ok() && with.unwrap_err().to_string().contains("block is missing"));
+    }
+
+    #[test]
+    fn an_osd_that_has_started_on_a_single_device_does_not_start_without_it() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-single-{}", std::process::id()));
+        fs::create_dir_all(&lab).unwrap();
+        let (data, disk, uuid) = (lab.join("osd.0"), lab.join("vda"), Uuid::from_random([1; 16]));
+        fs::File::create(&disk).unwrap().set_len(64 << 20).unwrap();
+        Store::mkfs_on(&DevicePaths { block: disk.clone(), db: None, wal: None }, &data, uuid, [].into()).unwrap();
+        fs::write(data.join("uuid"), format!("{uuid}\n")).unwrap();
+        let start = || relink_among(&data, false, &Vec::new).map_err(|e| e.to_string());
+        start().unwrap();
+        fs::remove_file(data.join("block")).unwrap();
+        let restored = start().map(|()| fs::read_link(data.join("block")).unwrap());
+        [data.join("block"), disk.clone()].iter().for_each(|file| fs::remove_file(file).unwrap());
+        let lost = start();
+        // Once it has a store in its folder, that can be moved away for an empty one.
+        fs::create_dir(data.join("store")).unwrap();
+        start().unwrap();
+        fs::remove_dir(data.join("store")).unwrap();
+        let in_folder = start();
+        fs::remove_dir_all(&lab).unwrap();
+        assert_eq!((restored, in_folder), (Ok(disk), Ok(())));
+        assert!(lost.unwrap_err().contains("`spirula store mkfs --dir"));
     }
 
     #[test]
