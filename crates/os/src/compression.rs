@@ -84,7 +84,8 @@ pub type PoolCompression = SortedMap<PoolId, Compression>;
 pub struct Payload {
     pub coll: Coll,
     pub oid: GHObject,
-    pub off: u64,
+    /// `None` for the end of the object.
+    pub off: Option<u64>,
     pub data: Bytes,
     /// The object's allocation hints, if the write sets them.
     pub hints: Option<u32>,

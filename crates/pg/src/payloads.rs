@@ -1,7 +1,7 @@
 //! Which data of a message a PG will write, so that it can be compressed beforehand.
 //!
-//! Nobody has checked these messages yet. What appends, `writesame`, copies and most methods of classes write is only known
-//! on replicas.
+//! Nobody has checked these messages yet. What `writesame`, copies and most methods of classes write is only known on
+//! replicas.
 
 use bytes::Bytes;
 use denc::from_bytes;
@@ -50,15 +50,16 @@ fn of_request(m: &MOSDOp) -> Vec<Payload> {
     payloads
 }
 
-/// Offsets and data.
-fn written_by(o: &OsdOp) -> Option<Vec<(u64, Bytes)>> {
+/// Offsets, as in [`Payload`], and data.
+fn written_by(o: &OsdOp) -> Option<Vec<(Option<u64>, Bytes)>> {
     match (o.op, &o.args) {
-        (op::WRITE, OpArgs::Extent { offset, .. }) => Some(vec![(*offset, o.indata.clone())]),
-        (op::WRITEFULL, _) => Some(vec![(0, o.indata.clone())]),
+        (op::WRITE, OpArgs::Extent { offset, .. }) => Some(vec![(Some(*offset), o.indata.clone())]),
+        (op::WRITEFULL, _) => Some(vec![(Some(0), o.indata.clone())]),
+        (op::APPEND, _) => Some(vec![(None, o.indata.clone())]),
         (op::CALL, _) => {
             let Call { class, method, input } = Call::parse(o).ok()?;
             match (class.name, method.name) {
-                ("rbd", "copyup") => Some(vec![(0, input)]),
+                ("rbd", "copyup") => Some(vec![(Some(0), input)]),
                 ("rbd", "sparse_copyup") => {
                     let (extents, data): (Vec<(u64, u64)>, Bytes) = from_bytes(input).ok()?;
                     Some(split(extents.into_iter(), data).collect())
@@ -71,8 +72,8 @@ fn written_by(o: &OsdOp) -> Option<Vec<(u64, Bytes)>> {
 }
 
 /// The offset and the data of each extent, as far as `data` has them.
-fn split(extents: impl Iterator<Item = (u64, u64)>, mut data: Bytes) -> impl Iterator<Item = (u64, Bytes)> {
-    extents.map_while(move |(off, len)| (len <= data.len() as u64).then(|| (off, data.split_to(len as usize))))
+fn split(extents: impl Iterator<Item = (u64, u64)>, mut data: Bytes) -> impl Iterator<Item = (Option<u64>, Bytes)> {
+    extents.map_while(move |(off, len)| (len <= data.len() as u64).then(|| (Some(off), data.split_to(len as usize))))
 }
 
 fn of_write(m: &MOSDRepOp) -> Vec<Payload> {
@@ -80,7 +81,7 @@ fn of_write(m: &MOSDRepOp) -> Vec<Payload> {
     let txn: Transaction = from_bytes(m.data.to_bytes()).unwrap_or_default();
     let mut hints = None;
     let payload = |op| match op {
-        TxOp::Write { coll, oid, off, data, .. } => Some(Payload { coll, oid, off, data, hints }),
+        TxOp::Write { coll, oid, off, data, .. } => Some(Payload { coll, oid, off: Some(off), data, hints }),
         TxOp::SetAllocHint { flags, .. } => {
             hints = Some(flags);
             None
@@ -107,7 +108,7 @@ mod tests {
         let mode = CompressionMode::Force;
         let how = Compression { mode, algorithm, required_ratio: 0.875, min_blob_size: 0, max_blob_size: 0 };
         let found = payloads(&[(SpgId::default().pgid.pool, how)].into(), &msg.into());
-        found.iter().map(|payload| (payload.off, payload.data.len(), payload.hints)).collect()
+        found.iter().map(|payload| (payload.off.unwrap(), payload.data.len(), payload.hints)).collect()
     }
 
     #[test]

@@ -344,8 +344,13 @@ mod tests {
     /// 4 MiB for the objects whose names end with `large`, and for all writes from OSDs.
     fn payloads(msg: &Message) -> Vec<Payload> {
         let is_small = matches!(&msg.body, Body::MOSDOp(m) if !m.hobj.oid.as_bytes().ends_with(b"large"));
-        let payload =
-            || Payload { coll: Coll::Meta, oid: object("").into(), off: 0, data: vec![0; 4 << 20].into(), hints: None };
+        let payload = || Payload {
+            coll: Coll::Meta,
+            oid: object("").into(),
+            off: Some(0),
+            data: vec![0; 4 << 20].into(),
+            hints: None,
+        };
         (!is_small).then(payload).into_iter().collect()
     }
 

@@ -182,7 +182,7 @@ fn parameters(
     let (Coll::Pg(pg) | Coll::Temp(pg)) = coll else { return None };
     let len = data.len() as u64;
     let how = *pools.get(&pg.pgid.pool).filter(|_| len > BLOCK && off.saturating_add(len) <= OBJECT_SIZE_MAX)?;
-    Some(Parameters { how, off, piece_size: how.blob_size(hints())? })
+    Some(Parameters { how, off_in_chunk: off % (CHUNK_BLOCKS * BLOCK), piece_size: how.blob_size(hints())? })
 }
 
 impl Shared {
@@ -198,14 +198,17 @@ impl Shared {
             match op {
                 TxOp::SetAllocHint { coll, oid, flags, .. } => drop(hints.insert((*coll, oid), *flags)),
                 TxOp::Write { coll, oid, off, data, .. } => {
-                    let hints = || *hints.entry((*coll, oid)).or_insert_with(|| self.hints(*coll, oid, Wait::Yes));
+                    let stored = || self.size_and_hints(*coll, oid, Wait::Yes).1;
+                    let hints = || *hints.entry((*coll, oid)).or_insert_with(stored);
                     let Some(parameters) = parameters(&pools, *coll, *off, data, hints) else { continue };
                     let known = self.packer.precompressed.take(data, &parameters);
-                    let packed = known.unwrap_or_else(|| {
+                    let mut packed = known.unwrap_or_else(|| {
                         self.packer.lock_counts().inline +=
                             pieces(*off, data.len(), parameters.piece_size).count() as u64;
                         self.pack_write(&parameters, data)
                     });
+                    let chunk_start = (off - parameters.off_in_chunk) / BLOCK;
+                    packed.extents.iter_mut().for_each(|extent| extent.first += chunk_start);
                     if !packed.extents.is_empty() {
                         writes.insert(i, packed);
                     }
@@ -221,24 +224,26 @@ impl Shared {
         let pools = self.packer.pools();
         self.packer.precompressed.drop_unused();
         for (i, Payload { coll, oid, off, data, hints }) in payloads.iter().enumerate() {
-            let hints = || hints.unwrap_or_else(|| self.hints(*coll, oid, Wait::No));
-            if let Some(parameters) = parameters(&pools, *coll, *off, data, hints).filter(|_| self.packer.is_allowed())
-            {
+            let stored = || self.size_and_hints(*coll, oid, Wait::No);
+            // Appends that are still to come before this one do no harm if they have whole chunks.
+            let (off, hints) = (off.unwrap_or_else(|| stored().0), || hints.unwrap_or_else(|| stored().1));
+            if let Some(parameters) = parameters(&pools, *coll, off, data, hints).filter(|_| self.packer.is_allowed()) {
                 self.packer.precompressed.insert(payloads, i, parameters, self.pack_write(&parameters, data));
             }
         }
     }
 
-    fn pack_write(&self, Parameters { how, off, piece_size }: &Parameters, data: &[u8]) -> Packed {
-        let pieces: Vec<Piece> = pieces(*off, data.len(), *piece_size).collect();
+    /// Counts the blocks from the beginning of the write's first chunk.
+    fn pack_write(&self, Parameters { how, off_in_chunk, piece_size }: &Parameters, data: &[u8]) -> Packed {
+        let pieces: Vec<Piece> = pieces(*off_in_chunk, data.len(), *piece_size).collect();
         self.packer.pack(how, &pieces, data, self.options.compression_threads)
     }
 
-    /// The allocation hints of an object; none if it does not exist or cannot be read, which applying the transaction
-    /// will show.
-    fn hints(&self, coll: Coll, oid: &GHObject, wait: Wait) -> u32 {
+    /// The size and the allocation hints of an object; 0 if it does not exist or cannot be read, which applying the
+    /// transaction will show.
+    fn size_and_hints(&self, coll: Coll, oid: &GHObject, wait: Wait) -> (u64, u32) {
         let found = self.onode(&self.read_state(), &key::object(coll, oid), wait);
-        found.ok().flatten().map_or(0, |onode| onode.hints)
+        found.ok().flatten().map_or((0, 0), |onode| (onode.size, onode.hints))
     }
 }
 

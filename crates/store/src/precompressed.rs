@@ -14,7 +14,7 @@ use crate::pack::Packed;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Parameters {
     pub how: Compression,
-    pub off: u64,
+    pub off_in_chunk: u64,
     pub piece_size: u64,
 }
 

@@ -78,8 +78,9 @@ fn pieces_are_counted_as_kept_or_rejected() {
     assert!(!counts.compress_time.is_zero() && !counts.decompress_time.is_zero());
 }
 
+/// For an append.
 fn precompress(store: &Store, data: &Bytes) -> Arc<[Payload]> {
-    let payloads = [Payload { coll: pg(0), oid: object(0), off: 0, data: data.clone(), hints: None }].into();
+    let payloads = [Payload { coll: pg(0), oid: object(0), off: None, data: data.clone(), hints: None }].into();
     store.reader().precompress(&payloads);
     payloads
 }
@@ -92,6 +93,18 @@ fn precompressed_data_is_not_compressed_again() {
     change(&store, vec![write(0, 0, &data)]);
     assert_eq!((store.compression_counts().kept, space(&store).compressed.original), (16, MIB));
     assert!(read(&store, 0) == data);
+    assert_sound(&disk, store);
+}
+
+#[test]
+fn appends_are_precompressed_for_the_end_that_their_object_will_have() {
+    let ((disk, store), start, parts) = (new_store(), text(1, 1000), [text(2, MIB), text(3, MIB)]);
+    change(&store, vec![write(0, 0, &start)]);
+    let _payloads = parts.each_ref().map(|part| precompress(&store, part));
+    change(&store, vec![write(0, 1000, &parts[0])]);
+    change(&store, vec![write(0, 1000 + MIB, &parts[1])]);
+    assert!(store.compression_counts().inline == 0 && space(&store).compressed.original > MIB * 3 / 2);
+    assert!(read(&store, 0) == [&start[..], &parts[0], &parts[1]].concat());
     assert_sound(&disk, store);
 }
 
