@@ -237,12 +237,9 @@ fn lacks_redundancy(code: &str) -> bool {
     matches!(code, "PG_AVAILABILITY" | "PG_DEGRADED" | "OBJECT_UNFOUND" | "OBJECT_MISPLACED") || code.ends_with("_DOWN")
 }
 
-/// Whether a health check clears by itself while daemons start and PGs recover.
+/// Whether a health check clears by itself while daemons start and PGs recover. Overdue scrubs can take days.
 fn is_temporary(code: &str) -> bool {
-    code.starts_with("PG_")
-        || code.starts_with("OBJECT_")
-        || code.starts_with("OSD_") && code.ends_with("DOWN")
-        || matches!(code, "MGR_DOWN" | "MON_DOWN" | "SLOW_OPS")
+    lacks_redundancy(code) || code == "SLOW_OPS"
 }
 
 /// Which daemons are running.
@@ -278,5 +275,6 @@ mod tests {
         assert!(
             !["POOL_APP_NOT_ENABLED", "TOO_FEW_OSDS", "OSDMAP_FLAGS", "OSD_NEARFULL"].iter().any(|c| is_temporary(c))
         );
+        assert!(!["PG_NOT_SCRUBBED", "PG_NOT_DEEP_SCRUBBED", "PG_DAMAGED"].iter().any(|c| is_temporary(c)));
     }
 }
