@@ -231,6 +231,9 @@ pub struct PgConfig {
     pub pg_log_trim_min: usize,
     pub pg_log_trim_max: usize,
     pub pg_log_dups_tracked: usize,
+    /// By how many entries a log may grow while objects that were given up wait for recovery. That can take
+    /// days. Not an option; tests lower it.
+    pub pg_log_extra_max: usize,
     pub pg_object_context_cache_count: usize,
     /// How many PGs this OSD holds; shares `target_pg_log_entries_per_osd` among them.
     pub pgs: usize,
@@ -303,6 +306,7 @@ impl PgConfig {
             pg_log_trim_min: count("osd_pg_log_trim_min"),
             pg_log_trim_max: count("osd_pg_log_trim_max"),
             pg_log_dups_tracked: count("osd_pg_log_dups_tracked"),
+            pg_log_extra_max: 20_000,
             pg_object_context_cache_count: count("osd_pg_object_context_cache_count"),
             pgs,
             recovery_max_chunk: c.u64("osd_recovery_max_chunk"),

@@ -4,60 +4,71 @@
 //! reads of their snapshots would not find them, the next write would overwrite one, and trimming would fail at them. Ceph
 //! leaves that to the operator.
 //!
-//! Invariant: until a family is corrected, clients neither write to it nor read its snapshots, and the PG trims nothing.
+//! Invariants:
+//! - Until a family is corrected, clients neither write to it nor read its snapshots.
+//! - While corrections are pending, the PG neither scrubs nor trims snapshots, and keeps its log: that tells the next primary
+//!   of them, and which objects are gone for good.
 
 use std::collections::BTreeSet;
 
 use node::Level;
-use types::{HObject, LogOp, SNAP_HEAD};
+use os::ReadError;
+use types::errno::EIO;
+use types::{HObject, SNAP_HEAD};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::log::PgLog;
+use crate::lost::is_given_up;
 use crate::primary::Primary;
 use crate::rebuilt_snapset::Reason;
 
-/// The heads of the families that are still to be checked.
+/// The heads of the families that may need a correction.
 #[derive(Debug, Default)]
-pub(crate) struct GivenUp(BTreeSet<HObject>);
+pub(crate) struct GivenUp {
+    pending: BTreeSet<HObject>,
+    /// These are tried again only for clients, so that they do not keep a repair from starting.
+    unreadable: BTreeSet<HObject>,
+}
 
 /// Why a family cannot be corrected now.
 enum Obstacle {
     Recovery(HObject),
     Scrub,
     Lock,
+    Unreadable,
 }
 
 impl GivenUp {
     /// Those that an earlier primary may have left: their heads have not been written since.
     pub fn of_log(log: &PgLog) -> Self {
-        let mut heads = BTreeSet::new();
+        let mut pending = BTreeSet::new();
         for e in log.entries() {
-            if matches!(e.op, LogOp::LostRevert | LogOp::LostDelete) {
-                heads.insert(e.soid.head());
+            if is_given_up(e) {
+                pending.insert(e.soid.head());
             } else if !e.is_error() {
-                heads.remove(&e.soid);
+                pending.remove(&e.soid);
             }
         }
-        Self(heads)
+        Self { pending, unreadable: BTreeSet::new() }
     }
 
     pub fn add(&mut self, soid: &HObject) {
-        self.0.insert(soid.head());
+        self.pending.insert(soid.head());
     }
 
     pub fn contains(&self, head: &HObject) -> bool {
-        self.0.contains(head)
+        self.pending.contains(head) || self.unreadable.contains(head)
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
     }
 }
 
 impl Primary {
-    /// Corrects the family that an op needs, if that is necessary. Returns the op unless it has to wait for that.
+    /// Corrects the family that an op needs, if that is necessary. Returns the op if it can go on.
     pub(crate) fn correct_before(
         &mut self,
         pg: &mut PgCopy,
@@ -68,17 +79,15 @@ impl Primary {
         if !self.given_up.contains(head) || !op.access.write_ordered() && op.msg.hobj.snap == SNAP_HEAD {
             return Some(op);
         }
-        match self.obstacle(pg, head) {
-            Some(Obstacle::Recovery(soid)) => self.wait_for_object(pg, env, op, soid),
-            Some(Obstacle::Scrub) => {
+        match self.correct_family(pg, env, head) {
+            Ok(()) => return Some(op),
+            Err(Obstacle::Recovery(soid)) => self.wait_for_object(pg, env, op, soid),
+            Err(Obstacle::Scrub) => {
                 op.delayed(env.now, "waiting for scrub");
                 pg.waiting.for_scrub.push(op);
             }
-            Some(Obstacle::Lock) => pg.waiting.hold_for_lock(env.now, op, head.clone()),
-            None => {
-                self.correct_family(pg, env, head);
-                return Some(op);
-            }
+            Err(Obstacle::Lock) => pg.waiting.hold_for_lock(env.now, op, head.clone()),
+            Err(Obstacle::Unreadable) => pg.end_with_error(env, op, -EIO),
         }
         None
     }
@@ -86,45 +95,71 @@ impl Primary {
     /// Corrects a family that no client has asked for. Whether there was one.
     pub(crate) fn correct_next_family(&mut self, pg: &mut PgCopy, env: &mut Env) -> bool {
         let Some(head) = self.next_family_to_correct(pg).cloned() else { return false };
-        self.correct_family(pg, env, &head);
+        _ = self.correct_family(pg, env, &head);
         true
     }
 
     /// There is none before recovery has ended: each call would otherwise pass all families that wait for it.
     pub(crate) fn next_family_to_correct(&self, pg: &PgCopy) -> Option<&HObject> {
-        let is_due = !self.given_up.is_empty() && self.serves(pg) && self.missing_loc.all().len() == 0;
-        is_due.then(|| self.given_up.0.iter().find(|head| self.obstacle(pg, head).is_none()))?
+        let is_due = self.given_up.has_pending() && self.serves(pg) && self.missing_loc.all().len() == 0;
+        let is_free =
+            |head: &&HObject| self.check_complete(pg, head).and_then(|()| self.check_writable(pg, head)).is_ok();
+        is_due.then(|| self.given_up.pending.iter().find(is_free))?
     }
 
-    fn obstacle(&self, pg: &PgCopy, head: &HObject) -> Option<Obstacle> {
-        let needed = self.missing_loc.needs(head).map(|_| head);
-        let needed = needed.or_else(|| self.missing_loc.clones_of(head).next().map(|(clone, _)| clone));
-        if let Some(soid) = needed.or_else(|| self.recovery.settling_in_family(head)) {
-            return Some(Obstacle::Recovery(soid.clone()));
+    fn correct_family(&mut self, pg: &mut PgCopy, env: &mut Env, head: &HObject) -> Result<(), Obstacle> {
+        self.check_complete(pg, head)?;
+        let rebuilt = pg.rebuild_snapset(env.store, head, Reason::GivenUp);
+        let rebuilt = rebuilt.map_err(|e| self.family_unreadable(pg, env, head, &e))?;
+        if !rebuilt.is_unchanged && (!rebuilt.lacks_head() || pg.was_deleted(head)) {
+            self.check_writable(pg, head)?;
+            self.write_snapset(pg, env, rebuilt).map_err(|e| self.family_unreadable(pg, env, head, &e))?;
+            env.cluster_log(Level::Info, format!("{} corrected the snapset of {head} from its clones", pg.id.pgid));
+        }
+        self.given_up.pending.remove(head);
+        self.given_up.unreadable.remove(head);
+        self.kick_snap_trim(pg, env);
+        Ok(())
+    }
+
+    /// Our store must show the whole family.
+    fn check_complete(&self, pg: &PgCopy, head: &HObject) -> Result<(), Obstacle> {
+        let lacked = self.needed_in_family(head).find(|soid| pg.missing.contains(soid));
+        lacked
+            .or_else(|| self.recovery.settling_in_family(head))
+            .map_or(Ok(()), |soid| Err(Obstacle::Recovery(soid.clone())))
+    }
+
+    /// What a client's write would wait for, and the recovery of the clones, which relies on the old snapset.
+    fn check_writable(&self, pg: &PgCopy, head: &HObject) -> Result<(), Obstacle> {
+        if let Some(soid) = self.needed_in_family(head).next() {
+            return Err(Obstacle::Recovery(soid.clone()));
         }
         if self.scrub.blocks(head) {
-            return Some(Obstacle::Scrub);
+            return Err(Obstacle::Scrub);
         }
         let is_reserved = self.backfill.is_awaited(head) || self.is_salvaging(head);
-        (is_reserved || self.scrub.repairs.awaits_lock(head) || pg.contexts.is_locked(head)).then_some(Obstacle::Lock)
+        match is_reserved || self.scrub.repairs.awaits_lock(head) || pg.contexts.is_locked(head) {
+            true => Err(Obstacle::Lock),
+            false => Ok(()),
+        }
     }
 
-    fn correct_family(&mut self, pg: &mut PgCopy, env: &mut Env, head: &HObject) {
-        self.given_up.0.remove(head);
-        let written = match pg.rebuild_snapset(env.store, head, Reason::GivenUp) {
-            Ok(rebuilt) if rebuilt.is_unchanged || rebuilt.lacks_head() && !pg.was_deleted(head) => Ok(false),
-            Ok(rebuilt) => self.write_snapset(pg, env, rebuilt).map(|()| true),
-            Err(e) => Err(e),
-        };
-        let pgid = pg.id.pgid;
-        match written {
-            Ok(false) => (),
-            Ok(true) => env.cluster_log(Level::Info, format!("{pgid} corrected the snapset of {head} from its clones")),
-            Err(e) => {
-                let text = format!("{pgid} cannot compare {head} with its clones: {e}; run `ceph pg repair {pgid}`");
-                env.cluster_log(Level::Error, text);
-            }
+    fn needed_in_family<'a>(&'a self, head: &'a HObject) -> impl Iterator<Item = &'a HObject> {
+        let clones = self.missing_loc.clones_of(head).map(|(clone, _)| clone);
+        self.missing_loc.needs(head).map(|_| head).into_iter().chain(clones)
+    }
+
+    fn family_unreadable(&mut self, pg: &mut PgCopy, env: &mut Env, head: &HObject, why: &ReadError) -> Obstacle {
+        self.given_up.pending.remove(head);
+        if self.given_up.unreadable.insert(head.clone()) {
+            let pgid = pg.id.pgid;
+            let text = format!(
+                "{pgid} cannot compare {head} with its clones, so writes to it fail: {why}; run `ceph pg repair {pgid}`"
+            );
+            env.cluster_log(Level::Error, text);
         }
         self.kick_snap_trim(pg, env);
+        Obstacle::Unreadable
     }
 }

@@ -273,7 +273,7 @@ impl PgCopy {
 
     /// A replica lacks an object that was given up as well.
     pub(crate) fn note_lost(&mut self, m: &MOSDRepOp, entries: &[LogEntry]) {
-        for e in entries.iter().filter(|e| matches!(e.op, LogOp::LostRevert | LogOp::LostDelete)) {
+        for e in entries.iter().filter(|e| is_given_up(e)) {
             // The rest of it will never come, and must not keep space from other objects.
             self.drop_temp_object(&e.soid);
             if e.soid <= self.info.last_backfill && e.version <= m.version {
@@ -286,6 +286,10 @@ impl PgCopy {
             }
         }
     }
+}
+
+pub(crate) fn is_given_up(entry: &LogEntry) -> bool {
+    matches!(entry.op, LogOp::LostRevert | LogOp::LostDelete)
 }
 
 /// Changes the attributes of an object to those after the revert, unless they are already.

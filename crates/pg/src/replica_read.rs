@@ -18,12 +18,13 @@ use std::time::Duration;
 use messages::{MOSDOp, MOSDOpReply};
 use node::Level;
 use types::errno::EAGAIN;
-use types::{EVersion, Epoch, HObject, osd_flag};
+use types::{EVersion, Epoch, HObject, SNAP_HEAD, osd_flag};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::injected_bugs::{self, Bug};
+use crate::lost::is_given_up;
 use crate::ops::{self, Access, Blocked, Executed};
 use crate::pg::{Pg, Role};
 use crate::replica::{Phase, Replica};
@@ -58,7 +59,9 @@ impl Replica {
     /// A client's read has come to a replica.
     pub(crate) fn read_at_replica(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp) {
         let head = op.head();
-        if !pg.is_plain_read(&op) || self.recovered.contains_key(&head) {
+        // Its snapset may not have all clones yet ([`crate::given_up`]).
+        let may_miss_clone = op.msg.hobj.snap != SNAP_HEAD && pg.log.newest(&head).is_some_and(is_given_up);
+        if !pg.is_plain_read(&op) || self.recovered.contains_key(&head) || may_miss_clone {
             return pg.send_to_primary(env, op);
         }
         let permitted = self.may_read(pg, env.now.mono) || injected_bugs::has(Bug::EndlessReplicaLease);

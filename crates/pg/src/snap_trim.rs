@@ -230,7 +230,7 @@ impl Primary {
             && self.scrub.permits_trimming()
             // Otherwise recovery could restore a clone that has just been trimmed.
             && self.missing_loc.all().next().is_none()
-            && self.given_up.is_empty()
+            && !self.given_up.has_pending()
             && !pg.map.test_flag(osdmap_flag::NOSNAPTRIM)
             && !pg.is_premerge()
     }

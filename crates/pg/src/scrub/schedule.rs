@@ -146,10 +146,14 @@ impl Primary {
         }
     }
 
-    /// Whether all copies are complete, and no scrub, repair or salvage is in progress.
+    /// Whether all copies are complete, and no correction, scrub, repair or salvage is in progress.
     fn can_scrub(&self, pg: &PgCopy) -> bool {
         let is_whole = self.is_clean(pg) && self.missing_loc.all().next().is_none() && !pg.is_premerge();
-        is_whole && self.scrub.run.is_none() && self.scrub.repairs.is_idle() && self.salvage.is_none()
+        is_whole
+            && !self.given_up.has_pending()
+            && self.scrub.run.is_none()
+            && self.scrub.repairs.is_idle()
+            && self.salvage.is_none()
     }
 
     /// Sets the next check for a due scrub. It is soon, but not at the same time in all PGs.

@@ -9,7 +9,7 @@ use types::{OsdId, OsdOp, SNAP_HEAD, SnapId};
 
 use crate::cluster::{Cluster, append, get, pgid, remove, roll_back};
 use crate::op;
-use crate::sweep::{Rng, each_seed};
+use crate::sweep::{Rng, each_seed, shorten_logs};
 
 const OBJECTS: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -134,6 +134,9 @@ fn play(seed: u64) {
 
     let kept = run.clones_on(if run.c.pg(1).is_some() { 1 } else { run.c.leader() });
     let how = [Lost::Revert, Lost::Delete][run.rng.below(2)];
+    if run.rng.below(2) == 0 {
+        shorten_logs(&mut run.c);
+    }
     run.c.with_pg(run.c.leader(), |pg, env| _ = pg.mark_unfound_lost(env, how).unwrap());
     for _ in 0..run.rng.below(8) {
         match run.rng.below(6) {

@@ -236,6 +236,8 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.cfg.min_pg_log_entries = num(n) as usize;
             c.cfg.pg_log_trim_min = 1;
         }
+        // The log is trimmed as usual after objects were given up.
+        ["no_log_extra"] => c.cfg.pg_log_extra_max = 0,
         ["norecover", on] => {
             let on = *on == "on";
             c.next_map(|inc, map| inc.set_flags(map, types::osdmap_flag::NORECOVER, on));
