@@ -1,8 +1,10 @@
-"""An OSD that returns gets only the data that has changed, and keeps the rest in its store."""
+"""An OSD that returns gets only the data that has changed, and keeps the rest in its store. What cannot be recovered
+does not harm the rest."""
 import os
 import random
 
 import rados
+import rbd
 from cluster import Cluster, run
 
 TESTS = []
@@ -224,3 +226,39 @@ def a_salvage_makes_a_whole_object_of_copies_with_different_bad_blocks(t):
         assert '1 restored without loss' in salvage(c, pgid)
         c.wait('no errors', lambda: pgs(c)[0]['state'] == 'active+clean', 30)
         assert io.read('o', SIZE) == data
+
+
+@test
+def a_snapshot_of_an_image_is_intact_after_its_newest_data_was_given_up(t):
+    with Cluster(t.binary) as c:
+        c.pool('p', pgs=1, size=2, min_size=1, app='rbd')
+        c.wait_clean()
+        c.ask('osd', 'set', 'noout')
+        [pg] = pgs(c)
+        lost, survivor = pg['acting']
+        data = content('snapshot', SIZE)
+        c.run('rbd', 'import', '--image-feature', 'layering', '--object-size', '1M', '-', 'p/i', data=data)
+        c.run('rbd', 'snap', 'create', 'p/i@s')
+        with rados.Rados(conffile=c.conf) as client, client.open_ioctx('p') as io, rbd.Image(io, 'i') as image:
+            image.write(b'on both', 0)
+            image.flush()
+            c.kill(f'osd.{survivor}')
+            image.write(b'on one', 0)
+            image.flush()
+        c.ask('osd', 'set', 'norecover')
+        c.start(f'osd.{survivor}')
+        c.wait('peering', lambda: 'recover' in pgs(c)[0]['state'] and len(pgs(c)[0]['acting']) == 2, 30)
+        # This writes to the image's header, which is recovered for that.
+        c.run('rbd', 'image-meta', 'set', 'p/i', 'key', 'value')
+        c.kill(f'osd.{lost}')
+        c.wait('the loss', lambda: c.ceph('osd', 'lost', lost, '--yes-i-really-mean-it'), 30)
+        c.ask('osd', 'out', lost)
+        c.ask('osd', 'unset', 'norecover')
+        c.wait('an unfound object', lambda: total(c, 'num_objects_unfound') == 1, 60)
+        c.wait('the deletion', lambda: c.ceph('pg', pg['pgid'], 'mark_unfound_lost', 'delete'), 30)
+        assert c.run('rbd', 'export', 'p/i@s', '-').out == data
+        c.run('rbd', 'snap', 'rollback', 'p/i@s')
+        c.run('rbd', 'snap', 'rm', 'p/i@s')
+        c.wait('trimming', lambda: total(c, 'num_object_clones') == 0 and pgs(c)[0]['state'] == 'active+clean', 30)
+        assert c.run('rbd', 'export', 'p/i', '-').out == data
+        assert_copies_are_intact(c)
