@@ -109,8 +109,12 @@ impl Run {
 }
 
 fn play(seed: u64) {
-    let mut run =
-        Run { c: Cluster::new(5, 2, 1), rng: Rng::new(seed), prunes: seed % 2 == 0, snapshots: BTreeMap::new() };
+    let mut run = Run {
+        c: Cluster::new(5, 2, 1),
+        rng: Rng::new(seed),
+        prunes: seed.is_multiple_of(2),
+        snapshots: BTreeMap::new(),
+    };
     run.move_to([0, 1]);
     run.c.settle();
     run.work();
