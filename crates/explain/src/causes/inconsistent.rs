@@ -5,7 +5,7 @@ use types::{OsdId, PgId};
 
 use super::{pools_of, salvage, start_osds};
 use crate::command::Command;
-use crate::facts::{BadObject, BadSnapset, Facts, PgFacts};
+use crate::facts::{BadCopy, BadObject, BadSnapset, Facts, PgFacts};
 use crate::finding::{Advice, Finding, Safety, Severity, Text, Waiting, codes};
 use crate::place::quoted;
 use crate::safety;
@@ -55,6 +55,12 @@ impl Damage<'_> {
         osds.into_iter().collect()
     }
 
+    /// Whether the primary may have a copy that is wrong, but can be read. No checksum shows that to a client's read.
+    fn may_mislead(&self, primary: OsdId) -> bool {
+        let is_wrong = |copy: &BadCopy| copy.osd == primary && copy.errors.iter().any(|e| e.contains("mismatch"));
+        self.objects.iter().any(|o| o.bad.is_empty() || o.bad.iter().any(is_wrong))
+    }
+
     fn osds_with_bad_copies(&self) -> Vec<OsdId> {
         let osds: SortedSet<OsdId> = self.objects.iter().flat_map(|o| &o.bad).map(|copy| copy.osd).collect();
         osds.into_iter().collect()
@@ -81,6 +87,9 @@ fn finding(f: &Facts, id: PgId, pg: &PgFacts, damage: &Damage) -> Finding {
         io: match f.spirula {
             _ if !good_but_down.is_empty() || damage.unreadable() > 0 => {
                 "reads of objects without a good copy may fail".into()
+            }
+            true if damage.may_mislead(pg.acting_primary) => {
+                "continues, but reads of these objects may return wrong data until they are repaired".into()
             }
             true if damage.snapsets.iter().any(|s| s.errors.contains("snapset_corrupted")) => {
                 "not affected, except that access to an object with an unreadable snapset fails".into()
@@ -242,7 +251,7 @@ mod tests {
             let (mut f, id) = (Lab::default().facts(), PgId::new(1, 0));
             f.spirula = true;
             f.pgs = [(id, PgFacts::in_state("active+clean+inconsistent".to_owned()))].into();
-            let bad = vec![crate::facts::BadCopy { osd: 1, errors: vec!["obj_size_info_mismatch".to_owned()] }];
+            let bad = vec![BadCopy { osd: 1, errors: vec!["obj_size_info_mismatch".to_owned()] }];
             f.inconsistent.insert(id, vec![BadObject { name: "a".into(), bad, ..BadObject::default() }]);
             f.bad_snapsets.insert(id, vec![BadSnapset { name: "a".into(), errors: [snapset_error.to_owned()].into() }]);
             let mut found = Vec::new();
@@ -256,7 +265,7 @@ mod tests {
     #[test]
     fn read_errors_in_all_copies_call_for_a_salvage_and_not_for_a_choice() {
         let (f, id) = (Facts { spirula: true, ..Lab::default().facts() }, PgId::new(1, 0));
-        let bad = [0, 1].map(|osd| crate::facts::BadCopy { osd, errors: vec!["read_error".to_owned()] }).to_vec();
+        let bad = [0, 1].map(|osd| BadCopy { osd, errors: vec!["read_error".to_owned()] }).to_vec();
         let damage =
             Damage { objects: &[BadObject { bad, ..BadObject::default() }], snapsets: &[], is_repairing: false };
         let commands: Vec<String> = advice(&f, id, &damage).into_iter().map(|a| a.command.text).collect();
@@ -264,11 +273,25 @@ mod tests {
     }
 
     #[test]
+    fn clients_may_get_wrong_data_if_the_primary_can_read_its_bad_copy() {
+        let (f, id) = (Facts { spirula: true, ..Lab::default().facts() }, PgId::new(1, 0));
+        let pg = PgFacts { acting_primary: 1, ..PgFacts::default() };
+        let warns = |osd, error: &str| {
+            let bad = vec![BadCopy { osd, errors: vec![error.to_owned()] }];
+            let objects = [BadObject { bad, good: vec![0], ..BadObject::default() }];
+            let found = finding(&f, id, &pg, &Damage { objects: &objects, snapsets: &[], is_repairing: false });
+            format!("{:?}", found.io).contains("wrong data")
+        };
+        assert!(warns(1, "data_digest_mismatch_info"));
+        assert!(!warns(2, "data_digest_mismatch_info") && !warns(1, "read_error"));
+    }
+
+    #[test]
     fn a_good_copy_on_an_osd_that_is_down_does_not_help_now() {
         let f = Lab { down: vec![2], ..Lab::default() }.facts();
         let object = |good: &[OsdId]| BadObject {
             good: good.to_vec(),
-            bad: vec![crate::facts::BadCopy { osd: 1, errors: Vec::new() }],
+            bad: vec![BadCopy { osd: 1, errors: Vec::new() }],
             ..BadObject::default()
         };
         let down =

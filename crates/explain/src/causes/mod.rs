@@ -27,6 +27,7 @@ mod repairs;
 mod rule_size;
 mod slow;
 mod slow_disk;
+mod snaptrim_error;
 mod spillover;
 mod stale;
 mod uneven_weights;
@@ -49,6 +50,7 @@ const CAUSES: &[Cause] = &[
     mons::find,
     unfound::find,
     inconsistent::find,
+    snaptrim_error::find,
     stale::find,
     down::find,
     incomplete::find,
