@@ -44,7 +44,7 @@ impl Osd {
             Body::MMgrConfigure(m) => self.mgr_configured(cx.now, conn, &m),
             Body::MPGStatsAck(_) => {}
             Body::MOSDForceRecovery(m) if self.mgr.is_conn(conn) => self.force_recovery(cx, &m),
-            Body::MOSDScrub2(m) if from_mon || self.mgr.is_conn(conn) => self.order_scrubs(cx, &m),
+            Body::MOSDScrub2(m) if from_mon || self.mgr.is_conn(conn) => self.order_scrubs(cx, conn, m),
             Body::MCommand(m) => self.command(cx, conn, msg.tid, &m),
             Body::MOSDOp(_) | Body::MOSDBackoff(_) => self.client_op(cx, conn, msg, cx.now),
             _ if self.is_client(conn) && is_between_daemons(&msg) => self.refuse_message(cx, conn, &msg),
@@ -86,6 +86,7 @@ impl Osd {
         for DeferredMessage { conn, msg, arrived } in self.deferred.take_all() {
             match self.conns.get(&conn) {
                 Some(c) if c.via == Endpoint::Cluster => self.peer_message(cx, conn, msg),
+                _ if matches!(msg.body, Body::MOSDScrub2(_)) => self.public_message(cx, conn, msg),
                 Some(_) => self.client_op(cx, conn, msg, arrived),
                 None => {}
             }
@@ -321,6 +322,21 @@ mod tests {
         info.history.same_interval_since = 2;
         let notify = PgNotify { query_epoch: 2, epoch_sent: 2, info, ..PgNotify::default() };
         osd.create_pg_for_peer(cx, absent(), &MOSDPGNotify2 { spgid: absent(), notify }.into());
+    }
+
+    #[test]
+    fn a_scrub_that_is_ordered_with_a_later_map_waits_for_it() {
+        let (mut osd, store) = osd_without_its_pg();
+        osd.mgr.set_conn(ConnId(7));
+        let order = messages::MOSDScrub2 { epoch: 3, scrub_pgs: vec![absent()], ..Default::default() };
+        send(&mut osd, 7, Endpoint::Mgr, order);
+        create(&mut osd, &mut Cx { now: at(2), store: &store, out: &mut Vec::new() });
+        let is_ordered =
+            |osd: &Osd| osd.pgs[&absent()].scrub_schedule(&osd.pg_cfg.scrub).to_json().contains(r#""forced":true"#);
+        assert!(!is_ordered(&osd));
+        let (mut osd, _) = learn(osd, &store, Incremental::new(Uuid::default(), 3), 3);
+        osd.retry_deferred(&mut Cx { now: at(3), store: &store, out: &mut Vec::new() });
+        assert!(is_ordered(&osd));
     }
 
     #[test]

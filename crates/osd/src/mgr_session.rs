@@ -47,6 +47,11 @@ impl MgrSession {
     pub(crate) fn is_conn(&self, conn: ConnId) -> bool {
         self.conn == Some(conn)
     }
+
+    #[cfg(test)]
+    pub(crate) fn set_conn(&mut self, conn: ConnId) {
+        self.conn = Some(conn);
+    }
 }
 
 impl Osd {

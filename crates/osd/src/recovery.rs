@@ -343,12 +343,17 @@ impl Osd {
     // --- operators' requests
 
     /// `pg scrub`, `osd deep-scrub`, `pg repair` and the like. PGs that another OSD leads ignore it.
-    pub(crate) fn order_scrubs(&mut self, cx: &mut Cx, m: &MOSDScrub2) {
+    pub(crate) fn order_scrubs(&mut self, cx: &mut Cx, conn: ConnId, m: MOSDScrub2) {
         if m.fsid != self.setup.fsid {
             return;
         }
+        if m.epoch > self.epoch() {
+            // We may lead the PGs only in that map.
+            self.request_epoch(cx, m.epoch);
+            return self.deferred.push(conn, m.into(), cx.now);
+        }
         for id in &m.scrub_pgs {
-            self.with_pg(cx, *id, |pg, env| pg.order_scrub(env, m));
+            self.with_pg(cx, *id, |pg, env| pg.order_scrub(env, &m));
         }
     }
 
