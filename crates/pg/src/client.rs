@@ -480,13 +480,17 @@ impl Primary {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
-        let is_reserved = || self.backfill.is_awaited(&head) || self.is_salvaging(&head);
-        if op.access.write && is_reserved() || self.scrub.repairs.awaits_lock(&head) {
+        if op.access.write && self.is_reserved(&head) || self.scrub.repairs.awaits_lock(&head) {
             return pg.waiting.hold_for_lock(env.now, op, head);
         }
         let Some(lock) = pg.lock_for(env, &op, &head) else { return pg.waiting.hold_for_lock(env.now, op, head) };
         op.trace.mark(env.now, Event::Started);
         self.serve_op(pg, env, ClientOp { lock, ..op });
+    }
+
+    /// Whether backfill, a salvage or a repair gets the lock of this head before any new write.
+    pub(crate) fn is_reserved(&self, head: &HObject) -> bool {
+        self.backfill.is_awaited(head) || self.is_salvaging(head) || self.scrub.repairs.awaits_lock(head)
     }
 
     /// The object has to be recovered first, before those that no client waits for.
@@ -600,7 +604,7 @@ impl Primary {
         // What a client's write would wait for.
         let absent = pg.missing.contains(head) || self.recovery.is_settling(head);
         let whole = !absent && self.missing_loc.needs(head).is_none() && !self.given_up.contains(head);
-        let taken = self.scrub.blocks(head) || self.backfill.is_awaited(head) || self.scrub.repairs.awaits_lock(head);
+        let taken = self.scrub.blocks(head) || self.is_reserved(head);
         if !self.serves(pg) || !whole || taken || !pg.contexts.try_lock(head, Lock::Write) {
             return false;
         }

@@ -138,8 +138,7 @@ impl Primary {
         if self.scrub.blocks(head) {
             return Err(Obstacle::Scrub);
         }
-        let is_reserved = self.backfill.is_awaited(head) || self.is_salvaging(head);
-        match is_reserved || self.scrub.repairs.awaits_lock(head) || pg.contexts.is_locked(head) {
+        match self.is_reserved(head) || pg.contexts.is_locked(head) {
             true => Err(Obstacle::Lock),
             false => Ok(()),
         }
