@@ -13,6 +13,9 @@
 //! Unless a pause is configured, there is one only on a hard disk under client load, in proportion to how long the
 //! round took. (Unlike Ceph, which pauses for 5 s there, and so needs hours for a snapshot of a large image.)
 //!
+//! A damaged clone keeps its snapshots in the queue until the PG is repaired. Unlike in Ceph, all other clones are trimmed
+//! meanwhile, so that the pool does not fill up.
+//!
 //! Invariant: in every state except `NotTrimming` the PG has requested a slot from the OSD, or holds one.
 
 use std::time::Duration;
@@ -41,6 +44,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const SCRUB_PAUSE: Duration = Duration::from_millis(100);
 /// How many snapshots without clones are purged in one step, after one that is trimmed.
 const EMPTY_SNAPS_MAX: usize = 100;
+/// With more damaged clones, trimming stops: each round has to search past them.
+const DAMAGED_MAX: usize = 100;
 /// How many ranges of purged snapshots a PG remembers.
 const RECENTLY_PURGED_MAX: usize = 64;
 
@@ -73,8 +78,12 @@ pub(crate) struct SnapTrim {
     /// When the last round began, with its prefetches.
     round_began: Duration,
     prefetch: Prefetch,
-    /// The last attempt failed on an object that needs repair.
+    /// The last attempt failed in a way that affects all clones.
     error: bool,
+    /// Clones that are skipped until the next scrub or repair.
+    damaged: SortedSet<HObject>,
+    /// The snapshots that have only such clones left.
+    blocked: IntervalSet,
 }
 
 impl SnapTrim {
@@ -89,7 +98,16 @@ impl SnapTrim {
             State::WaitReservation => pg_state::SNAPTRIM_WAIT,
             _ => pg_state::SNAPTRIM,
         };
-        if self.error { state | pg_state::SNAPTRIM_ERROR } else { state }
+        if self.error || !self.damaged.is_empty() { state | pg_state::SNAPTRIM_ERROR } else { state }
+    }
+
+    fn next_snap(&self) -> Option<SnapId> {
+        if self.blocked.is_empty() {
+            return self.queue.range_start();
+        }
+        let mut rest = self.queue.clone();
+        rest.subtract(&self.blocked);
+        rest.range_start()
     }
 
     /// When the pause between two rounds ends.
@@ -224,8 +242,17 @@ impl Primary {
         }
     }
 
+    /// A scrub or a repair has ended, so damaged clones may be intact now.
+    pub(crate) fn retry_snap_trim(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        self.trim.blocked = IntervalSet::new();
+        if !std::mem::take(&mut self.trim.damaged).is_empty() {
+            pg.stat_changed(env);
+        }
+        self.kick_snap_trim(pg, env);
+    }
+
     fn can_trim(&self, pg: &PgCopy) -> bool {
-        !self.trim.queue.is_empty()
+        self.trim.next_snap().is_some()
             && self.is_clean(pg)
             && self.scrub.permits_trimming()
             // Otherwise recovery could restore a clone that has just been trimmed.
@@ -293,19 +320,28 @@ impl Primary {
             (self.trim.state, self.trim.round_began) = (State::AwaitAsyncWork, env.now.mono);
         }
         let (snap, max) = (self.trim.snap, env.cfg.pg_max_concurrent_snap_trims.max(1));
-        let search = pg.search_clones(snap, max, self.trim.last.as_ref());
+        let search = pg.search_clones(snap, max.saturating_add(self.trim.damaged.len()), self.trim.last.as_ref());
         // Clients must not wait for a prefetch. The round has had its own before it waited for the lock.
         let may_wait = self.trim.awaited.is_none();
         if may_wait && self.trim.prefetch.postpones(env, search.accesses()) {
             return false;
         }
-        let found = search.run(env.store);
+        let mut found = search.run(env.store);
+        let has_clones = found.as_ref().is_ok_and(|clones| !clones.is_empty());
+        if let Ok(clones) = &mut found {
+            clones.retain(|clone| !self.trim.damaged.contains(clone));
+            clones.truncate(max);
+        }
         if may_wait && self.prefetches_clones(pg, env, found.as_deref().unwrap_or_default()) {
             return false;
         }
         self.stop_awaiting(pg);
         match found {
-            Ok(clones) if clones.is_empty() => self.snap_trimmed(pg, env),
+            Ok(_) if !has_clones => self.snap_trimmed(pg, env),
+            Ok(clones) if clones.is_empty() => {
+                self.trim.blocked.insert_one(snap);
+                self.turn_to_next_snap(pg, env);
+            }
             Ok(clones) => self.trim_clones(pg, env, &clones),
             Err(e) => self.trim_failed(pg, env, format!("cannot read the clones of snapshot {snap}: {e}")),
         }
@@ -326,7 +362,6 @@ impl Primary {
     /// their own.
     fn snap_trimmed(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let mut trimmed = Some(self.trim.snap);
-        self.trim.last = None;
         for _ in 0..=EMPTY_SNAPS_MAX {
             let Some(snap) = trimmed else { break };
             self.trim.queue.erase(snap, 1);
@@ -336,11 +371,16 @@ impl Primary {
                 let is_in_memory = !search.accesses().any(|access| env.store.residency().would_wait(&access));
                 is_in_memory && search.run(env.store).is_ok_and(|clones| clones.is_empty())
             };
-            trimmed = self.trim.queue.range_start().filter(|_| pg.snap_map.is_stored()).filter(is_empty);
+            trimmed = self.trim.next_snap().filter(|_| pg.snap_map.is_stored()).filter(is_empty);
         }
         pg.dirty.info = true;
         self.share_info(pg, env);
-        // Let other PGs trim before our next snapshot.
+        self.turn_to_next_snap(pg, env);
+    }
+
+    /// Lets other PGs trim first.
+    fn turn_to_next_snap(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        self.trim.last = None;
         self.pause_trimming(pg, env);
         self.kick_snap_trim(pg, env);
     }
@@ -379,9 +419,7 @@ impl Primary {
                 }
                 Err(e) => {
                     self.unlock_untrimmed(pg, &head);
-                    self.trim.error = true;
-                    let text = format!("{} cannot trim {clone}: {e}; the PG needs a repair", pg.id.pgid);
-                    env.cluster_log(Level::Error, text);
+                    self.skip_damaged_clone(pg, env, clone, &e);
                     break;
                 }
             };
@@ -416,6 +454,17 @@ impl Primary {
         fetches
     }
 
+    fn skip_damaged_clone(&mut self, pg: &mut PgCopy, env: &mut Env, clone: &HObject, why: &TrimError) {
+        let pgid = pg.id.pgid;
+        env.cluster_log(Level::Error, format!("{pgid} cannot trim {clone}: {why}; run `ceph pg repair {pgid}`"));
+        if self.trim.damaged.len() < DAMAGED_MAX {
+            self.trim.damaged.insert(clone.clone());
+        } else {
+            self.trim.error = true;
+        }
+        pg.stat_changed(env);
+    }
+
     fn unlock_untrimmed(&mut self, pg: &mut PgCopy, head: &HObject) {
         if pg.contexts.unlock(head, Lock::Write) {
             self.requeue_for_lock(pg, head);
@@ -433,7 +482,7 @@ impl Primary {
     fn snap_trim_reserved(&mut self, pg: &mut PgCopy, env: &mut Env) {
         if self.trim.state != State::WaitReservation {
             env.out.push(PgOutput::CancelSnapTrim);
-        } else if let Some(snap) = self.trim.queue.range_start().filter(|_| self.can_trim(pg)) {
+        } else if let Some(snap) = self.trim.next_snap().filter(|_| self.can_trim(pg)) {
             self.trim.snap = snap;
             self.trim.error = false;
             self.set_trim_state(pg, env, State::AwaitAsyncWork);

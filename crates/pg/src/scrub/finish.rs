@@ -57,7 +57,7 @@ impl Primary {
         }
         self.schedule_scrub(pg, env);
         self.share_info(pg, env);
-        self.kick_snap_trim(pg, env);
+        self.retry_snap_trim(pg, env);
         pg.stat_changed(env);
     }
 }

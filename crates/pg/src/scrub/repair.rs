@@ -140,7 +140,7 @@ impl Primary {
             }
             self.repaired(pg, env, &repair, true);
             self.scrub.repairs.start_at(env.now.mono);
-            self.kick_snap_trim(pg, env);
+            self.retry_snap_trim(pg, env);
         }
     }
 
