@@ -90,11 +90,13 @@ impl Primary {
     /// Whether our copy is [flawed](PgCopy::is_flawed), while another member may have a good one. Nobody must get ours
     /// then: the members with a good one may leave the PG afterwards.
     pub(crate) fn has_replaceable_flaw(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+        pg.is_flawed(env.store, soid) && self.may_replace_own_copy(pg, soid)
+    }
+
+    /// Whether another member has a copy that has not been tried in place of ours.
+    pub(crate) fn may_replace_own_copy(&self, pg: &PgCopy, soid: &HObject) -> bool {
         let repairs = &self.scrub.repairs;
-        pg.is_flawed(env.store, soid)
-            && !repairs.is_repairing(soid)
-            && !repairs.is_unrecoverable(soid)
-            && !self.others_with(pg, soid).is_empty()
+        !repairs.is_repairing(soid) && !repairs.is_unrecoverable(soid) && !self.others_with(pg, soid).is_empty()
     }
 
     /// Our copy cannot be read. Treats it as missing if another OSD may have a good one; false if there is none.

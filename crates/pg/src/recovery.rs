@@ -734,7 +734,7 @@ mod tests {
     }
 
     fn transfer() -> Transfer {
-        Transfer { info: Default::default(), progress: Default::default(), awaited: 0 }
+        Transfer { info: Default::default(), progress: Default::default(), awaited: 0, digests: None }
     }
 
     #[test]

@@ -19,8 +19,13 @@ pub fn crc32c(seed: u32, data: &[u8]) -> u32 {
 /// The checksum is linear: another seed changes it by the seeds' difference, shifted past the data. The crate can combine
 /// checksums too, but builds its tables at each call.
 pub fn crc32c_continued(seed: u32, crc: u32, len: usize) -> u32 {
-    let shifts = BYTE_SHIFTS.iter().enumerate().filter(|(bit, _)| (len as u64 >> bit) & 1 == 1);
-    crc ^ shifts.fold(!seed, |difference, (_, shift)| multiply(difference, *shift))
+    crc ^ crc32c_zeros(!seed, len as u64)
+}
+
+/// `crc32c` of `len` zero bytes, without reading them.
+pub fn crc32c_zeros(seed: u32, len: u64) -> u32 {
+    let shifts = BYTE_SHIFTS.iter().enumerate().filter(|(bit, _)| (len >> bit) & 1 == 1);
+    shifts.fold(seed, |crc, (_, shift)| multiply(crc, *shift))
 }
 
 /// Polynomials are reflected: the highest bit is x⁰.
@@ -51,6 +56,13 @@ const fn multiply(mut a: u32, mut b: u32) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn zeros_need_not_be_read() {
+        for (seed, len) in [(7, 0), (0, 5), (u32::MAX, 4096), (1234, 100_001)] {
+            assert_eq!(crc32c_zeros(seed, len), crc32c(seed, &vec![0; len as usize]));
+        }
+    }
 
     #[test]
     fn the_sum_is_that_of_ceph() {

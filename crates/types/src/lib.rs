@@ -53,7 +53,7 @@ pub mod version;
 mod zeros;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};
-pub use crc::{crc32c, crc32c_continued};
+pub use crc::{crc32c, crc32c_continued, crc32c_zeros};
 pub use data_segment::{DataSegment, KnownCrcs};
 pub use dumps::pg_autoscale_mode_name;
 pub use error_chain::error_chain;

@@ -18,6 +18,7 @@
 //! [`Replica::on_pull`]: crate::replica::Replica::on_pull
 //! [`Replica::on_push`]: crate::replica::Replica::on_push
 
+mod digests;
 mod piece;
 mod piece_reads;
 mod pull;

@@ -18,6 +18,7 @@ use os::{Access, AccessKind, Coll, ReadError, TxOp};
 use sorted::SortedMap;
 use types::{GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet, object_flag, op_flag};
 
+use super::digests::Digests;
 use super::piece_reads::{Part, PieceReads, ranges_to_read};
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
@@ -52,6 +53,8 @@ pub(crate) struct Transfer {
     pub progress: ObjectRecoveryProgress,
     /// The number of the push whose answer is awaited; 0 if there is none.
     pub awaited: u64,
+    /// `None` if the object is not compared with its digests.
+    pub digests: Option<Digests>,
 }
 
 impl Transfer {
@@ -108,7 +111,9 @@ pub(crate) enum PieceState {
     /// Its data is being read.
     Reading,
     /// Sent with this number; the receiver will then be this far.
-    Sent(u64, ObjectRecoveryProgress),
+    Sent(u64, ObjectRecoveryProgress, Option<Digests>),
+    /// It was the last one, and is not sent because our copy contradicts its digests.
+    WrongDigest,
     /// It was read for ourselves, so it is not sent.
     Own(Box<PushOp>),
     /// We cannot read it. A pull gets this answer.
@@ -127,7 +132,7 @@ impl PieceState {
     pub fn into_unsent(self) -> Option<PushOp> {
         match self {
             Self::Own(push) | Self::Failed(push) => Some(*push),
-            Self::Reading | Self::Sent(..) => None,
+            Self::Reading | Self::Sent(..) | Self::WrongDigest => None,
         }
     }
 }
@@ -226,9 +231,14 @@ impl PgCopy {
         match self.build_push(env, piece, parts) {
             Ok(push) if piece.to == self.whoami => PieceState::Own(Box::new(push)),
             Ok(push) => {
-                let progress = push.after_progress.clone();
+                let (progress, mut digests) = (push.after_progress.clone(), piece.transfer.digests);
+                if let Some(Err(e)) = digests.as_mut().map(|digests| digests.add(&push)) {
+                    let text = format!("{} cannot recover {} from osd.{}: {e}", self.id.pgid, push.soid, self.whoami);
+                    env.cluster_log(Level::Error, text);
+                    return PieceState::WrongDigest;
+                }
                 let number = self.send_push(env, piece.to, push, piece.is_repair);
-                PieceState::Sent(number, progress)
+                PieceState::Sent(number, progress, digests)
             }
             Err(e) => self.piece_failed(env, piece, &e),
         }

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use messages::{MOSDPGPull, MOSDPGPush, ObjectRecoveryInfo, ObjectRecoveryProgress, PullOp, PushOp};
+use node::Level;
 use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgInfo, PgShard};
 
+use super::digests::Digests;
 use super::piece::{Piece, PieceState, Transfer, has_sound_attrs, is_sane};
 use crate::awaited::Direction;
 use crate::copy::{OnCommit, PgCopy};
@@ -69,7 +71,7 @@ impl Primary {
             Reuse::Repaired | Reuse::Nothing => whole,
         };
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
-        let transfer = Transfer { info, progress, awaited: 0 };
+        let transfer = Transfer { info, progress, awaited: 0, digests: Some(Digests::default()) };
         self.recovery.pull(soid, from, transfer.clone());
         env.send_osd(from, self.next_pull(pg, env, soid, &transfer));
         pg.stat_changed(env);
@@ -110,6 +112,7 @@ impl Primary {
                 push.recovery_info.ss = ours;
             }
         }
+        let needs_right_digests = self.needs_right_digests(pg, from, &soid);
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         // A repeated pull has two answers, and the second one may come during a later pull.
         let is_other_version = !transfer.info.version.is_zero() && push.version != transfer.info.version;
@@ -121,6 +124,12 @@ impl Primary {
         }
         if !provides_all(&push.recovery_info, &transfer.info) {
             return;
+        }
+        if let Some(Err(e)) = transfer.digests.as_mut().map(|digests| digests.add(&push))
+            && needs_right_digests
+        {
+            env.cluster_log(Level::Error, format!("{} cannot recover {soid} from osd.{from}: {e}", pg.id.pgid));
+            return self.pull_failed(pg, env, &soid, from);
         }
         transfer.progress = push.after_progress.clone();
         if push.before_progress.first {
@@ -170,11 +179,18 @@ impl Primary {
         let has_wrong_size = push.recovery_info.size != push.recovery_info.oi.size;
         match self.scrub.repairs.in_progress(&push.soid) {
             Some(repair) => !has_sound_attrs(push) || has_wrong_size && repair.chosen.is_none(),
-            None => {
-                (has_wrong_size || !has_sound_attrs(push))
-                    && self.missing_loc.locations(&push.soid).any(|o| o != from && o != pg.whoami)
-            }
+            None => (has_wrong_size || !has_sound_attrs(push)) && self.has_other_source(pg, from, &push.soid),
         }
+    }
+
+    /// Whether to refuse a copy that contradicts its digests. It is better than none, but not better than ours with that flaw.
+    fn needs_right_digests(&mut self, pg: &PgCopy, from: OsdId, soid: &HObject) -> bool {
+        let is_chosen = self.scrub.repairs.in_progress(soid).is_some_and(|repair| repair.chosen.is_some());
+        !is_chosen && (self.has_other_source(pg, from, soid) || self.scrub.repairs.replaces_wrong_digest(soid))
+    }
+
+    fn has_other_source(&self, pg: &PgCopy, besides: OsdId, soid: &HObject) -> bool {
+        self.missing_loc.locations(soid).any(|o| o != besides && o != pg.whoami)
     }
 
     /// The last piece of a pulled object is in the transaction under way.
@@ -230,7 +246,7 @@ impl PgCopy {
         if pull.recovery_progress.first {
             self.use_offered(env, &mut info, &pull.recovery_info);
         }
-        let transfer = Transfer { info, progress: pull.recovery_progress, awaited: 0 };
+        let transfer = Transfer { info, progress: pull.recovery_progress, awaited: 0, digests: None };
         let max_bytes = max_bytes.min(env.cfg.recovery_max_chunk);
         // Only a salvage sets this flag.
         let is_salvage = pull.recovery_info.object_exist;

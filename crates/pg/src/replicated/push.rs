@@ -6,6 +6,7 @@ use node::{Level, Token};
 use sorted::SortedMap;
 use types::{EVersion, HObject, IntervalSet, OsdId, PgShard};
 
+use super::digests::Digests;
 use super::piece::{COUNTER_BITS, Piece, PieceState, Transfer, is_sane};
 use crate::awaited::Direction;
 use crate::copy::PgCopy;
@@ -44,11 +45,14 @@ impl Primary {
     ) {
         match state {
             PieceState::Reading => (),
-            PieceState::Sent(number, progress) => {
+            PieceState::Sent(number, progress, digests) => {
                 if let Some(t) = self.recovery.pushed_to(soid, to) {
-                    t.awaited = number;
-                    t.progress = progress;
+                    (t.awaited, t.progress, t.digests) = (number, progress, digests);
                 }
+            }
+            PieceState::WrongDigest => {
+                self.scrub.repairs.note_wrong_digest(soid);
+                self.source_failed(pg, env, soid);
             }
             PieceState::Own(answer) => self.salvage_answered(env, to, *answer),
             PieceState::Failed(answer) if to == pg.whoami => self.salvage_answered(env, to, *answer),
@@ -131,18 +135,23 @@ impl Primary {
         }
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let family = pg.family(env, soid);
+        let is_checked = self.may_replace_own_copy(pg, soid) && !self.scrub.repairs.had_wrong_digest(soid);
+        let digests = is_checked.then(Digests::default);
         let all: SortedMap<OsdId, Transfer> = replicas
             .into_iter()
             .map(|osd| {
                 let mut info = self.with_clones_of(pg, env, osd, &family, info.clone());
                 self.leave_out_unchanged(pg, env, osd, &mut info);
                 self.leave_out_shared(pg, env, osd, &family, &mut info);
-                (osd, Transfer { info, progress: progress.clone(), awaited: 0 })
+                (osd, Transfer { info, progress: progress.clone(), awaited: 0, digests })
             })
             .collect();
         self.recovery.push(soid, all.clone());
         for (to, transfer) in all {
-            self.push_piece(pg, env, to, transfer);
+            // Our copy may have failed for the one before.
+            if self.recovery.pushed_to(soid, to).is_some() {
+                self.push_piece(pg, env, to, transfer);
+            }
         }
         pg.stat_changed(env);
         Pushes::Started

@@ -157,12 +157,16 @@ impl Primary {
                 self.missing_loc.add_location(soid, osd);
             }
         }
+        let has_wrong_digest = self.scrub.repairs.had_wrong_digest(soid);
         let Some(repair) = self.scrub.repairs.in_progress(soid) else { return };
         if !self.missing_loc.is_unfound(soid) {
             let need = pg.missing.get(soid).map(|item| item.need);
             if need.is_some_and(|need| self.start_pull(pg, env, soid, need, Reuse::Repaired)) {
                 return;
             }
+        } else if has_wrong_digest {
+            // It is better than none.
+            return self.cancel_repair(pg, env, soid, "no other copy is intact");
         } else if !repair.copies.is_delete {
             let (bad, version) = (repair.copies.bad.clone(), repair.copies.version);
             if pg.missing.contains(soid) && pg.is_awaited(soid) && self.may_be_elsewhere(pg, version) {

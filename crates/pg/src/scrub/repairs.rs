@@ -138,6 +138,8 @@ pub(crate) struct Repairs {
     next_start: Option<Duration>,
     /// Objects without a readable copy. They are not tried again in this interval.
     unrecoverable: BTreeSet<HObject>,
+    /// Objects of which our copy contradicted its digests when it was to be sent. Each is replaced for that only once.
+    wrong_digests: BTreeSet<HObject>,
     /// Copies of ours that were unreadable: when last, and how often in a row. Each version counts by itself, because a
     /// rollback can bring an old bad block back.
     unreadable: BTreeMap<(HObject, EVersion), (Duration, u32)>,
@@ -165,6 +167,19 @@ impl Repairs {
 
     pub fn unrecoverable(&self) -> impl Iterator<Item = &HObject> {
         self.unrecoverable.iter()
+    }
+
+    pub fn note_wrong_digest(&mut self, soid: &HObject) {
+        self.wrong_digests.insert(soid.clone());
+    }
+
+    pub fn had_wrong_digest(&self, soid: &HObject) -> bool {
+        self.wrong_digests.contains(soid)
+    }
+
+    /// Whether our copy is being replaced, though it can be read.
+    pub fn replaces_wrong_digest(&self, soid: &HObject) -> bool {
+        self.is_repairing(soid) && self.had_wrong_digest(soid)
     }
 
     pub fn is_repairing(&self, soid: &HObject) -> bool {

@@ -301,13 +301,13 @@ impl Cluster {
         space.begin_input();
         let (store, failsafe_full) = (host.live.clone(), host.failsafe_full);
         let (is_cold, prefetched) = (host.is_cold, host.prefetched.clone());
-        let store = ColdStore { store: &store, would_wait: &|access| is_cold && !prefetched.contains(access) };
+        let cold = ColdStore { store: &store, would_wait: &|access| !prefetched.contains(access) };
         let wall = UTime::from_duration(Duration::from_secs(1_700_000_000) + self.now);
         let mut env = Env {
             now: Now { mono: self.now, wall },
             whoami: osd,
             map,
-            store: &store,
+            store: if is_cold { &cold } else { &store },
             cfg: &self.cfg,
             failsafe_full,
             clocks: &self.clocks,
