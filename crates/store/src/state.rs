@@ -399,6 +399,16 @@ impl Shared {
         self.spare_blocks_keeping(state, reserve(self.size) / 8)
     }
 
+    /// The same for spilled changes. They stay until a checkpoint has written them again as rows, and a raw device on which
+    /// that fails could not be opened any more. Earlier ones that wait for it are among the quarantined blocks.
+    pub fn spare_blocks_for_spill(&self, state: &State) -> u64 {
+        let spare = self.spare_blocks(state);
+        match self.devices.layout.is_raw() {
+            true => spare.min(self.spare_blocks_keeping(state, 0).saturating_sub(state.pending_free) / 2),
+            false => spare,
+        }
+    }
+
     /// The blocks that may be taken for work that can be left undone: not the last ones, of the store or of its file system.
     pub fn spare_blocks_for_optional(&self, state: &State) -> u64 {
         let used = state.alloc.lock().used_by_data() * BLOCK;

@@ -138,3 +138,23 @@ fn power_can_fail_while_their_space_is_given_back() {
         }
     }
 }
+
+#[test]
+fn a_large_change_is_refused_if_its_checkpoint_would_not_fit() {
+    let mut rng = Rng(3);
+    let value = Bytes::from((0..16 * MIB).map(|_| rng.next() as u8).collect::<Vec<u8>>());
+    // The second of two has to leave room for the checkpoint of the first.
+    for (available, count, accepted) in [(20, 1, 0), (36, 1, 1), (40, 2, 1), (52, 2, 2)] {
+        let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
+        let store = open(&disk);
+        store.submit(0, &first_txn()).unwrap();
+        for n in (1000..).take_while(|_| store.statfs().available > available * MIB) {
+            run(&store, write(object(n), 1 << 20));
+        }
+        let set = |n| TxOp::OmapSet { coll: COLL, oid: object(n), keys: [("key".into(), value.clone())].into() };
+        let fits = |n: &u64| store.submit(0, &Transaction { ops: vec![set(*n)] }).is_ok();
+        assert_eq!((0..count).filter(fits).count(), accepted, "with {available} MiB");
+        store.close().unwrap();
+        check(&disk);
+    }
+}
