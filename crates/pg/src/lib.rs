@@ -89,6 +89,7 @@ mod snap_recovery;
 mod snap_subsets;
 mod snap_trim;
 mod space;
+mod space_needed;
 mod split;
 mod state_history;
 mod stats;

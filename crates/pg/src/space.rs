@@ -11,19 +11,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use os::{Coll, ObjectRead, Transaction, TxOp};
+use os::Transaction;
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
-use types::{GHObject, OsdId, PoolId, SpgId, osd_state};
+use types::{OsdId, PoolId, SpgId, osd_state};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::injected_bugs::{self, Bug};
-use crate::ops::limits::pairs_bytes;
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::replicated::bytes_to_come;
+use crate::space_needed::{WRITE_MIN, space_for_push, space_needed};
 
 /// Replicas with less free space than this report it.
 const LOW_SPACE: u64 = 2 << 30;
@@ -33,14 +33,6 @@ const RESERVE_DIVISOR: u64 = 12;
 /// What stays reserved even from clients that ask to write to a full cluster (`FULL_TRY`, `FULL_FORCE`).
 const HARD_RESERVE: u64 = 24 << 20;
 const HARD_RESERVE_DIVISOR: u64 = 32;
-/// The least that a write takes: a block, its row in the metadata and its log entry.
-const WRITE_MIN: u64 = 16 << 10;
-/// The least that each further change of an omap takes in the same write.
-const OMAP_SET_MIN: u64 = 128;
-/// A clone shares the blocks of its source; the list of them takes this fraction of the data.
-const CLONE_SHARE: u64 = 256;
-/// Removing omap keys takes space before it frees any. Up to this much, the reserve has it.
-const SMALL_REMOVAL: u64 = 1 << 20;
 
 /// After this time without a write to an OSD, one may take all that it has reported, except for the hard reserve. So a write
 /// that exceeds a primary's share gets its turn, and an OSD of an older version, which reports only for writes, does so again.
@@ -214,12 +206,7 @@ impl PeerSpace {
     /// the rest of those that have begun, which `promised` gives: otherwise all might stop halfway. One alone may always try,
     /// since it may have holes.
     pub fn fits_push(&self, m: &messages::MOSDPGPush, promised: impl FnOnce() -> u64) -> bool {
-        let needed = |p: &messages::PushOp| {
-            WRITE_MIN
-                + (p.data.len() + p.omap_header.len()) as u64
-                + pairs_bytes(p.omap_entries.iter().chain(&p.attrset))
-        };
-        let bytes: u64 = m.pushes.iter().map(needed).sum();
+        let bytes: u64 = m.pushes.iter().map(space_for_push).sum();
         let beginning = m.pushes.iter().filter(|p| p.before_progress.first);
         let rest = beginning.map(bytes_to_come).fold(0, u64::saturating_add);
         let later = match (rest > 0).then(promised) {
@@ -259,66 +246,6 @@ impl PeerSpace {
     fn fits_from_all(&self, free: u64, bytes: u64) -> bool {
         bytes <= self.share(free.saturating_add(self.hard_reserve()))
     }
-}
-
-/// An upper estimate of the disk space that a transaction needs: 0 if it frees space or writes no data.
-pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
-    // Keys share their blocks, in however many operations they come.
-    let mut omap_min = WRITE_MIN;
-    let mut removals = 0;
-    let each = |op: &TxOp| match op {
-        TxOp::Write { data, .. } => WRITE_MIN + data.len() as u64,
-        TxOp::OmapSet { keys, .. } => {
-            let bytes: usize = keys.iter().map(|(key, value)| key.len() + value.len()).sum();
-            std::mem::replace(&mut omap_min, OMAP_SET_MIN) + bytes as u64
-        }
-        TxOp::SetAttrs { attrs, .. } => attrs.values().map(|v| v.len() as u64).sum(),
-        TxOp::OmapSetHeader { header, .. } => header.len() as u64,
-        TxOp::Clone { oid, .. } => {
-            let size = store.stat(coll, oid).ok().flatten().map_or(0, |s| s.size);
-            let omap = omap_sum(store, coll, oid, (&[], None), |key, value| key.len() + value.len());
-            WRITE_MIN + size / CLONE_SHARE + omap
-        }
-        TxOp::OmapRmRange { oid, first, last, .. } => {
-            removals += omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key.len());
-            0
-        }
-        TxOp::OmapRm { keys, .. } => {
-            removals += keys.iter().map(|key| row_space(key.len())).sum::<u64>();
-            0
-        }
-        TxOp::CloneRange { len, .. } => WRITE_MIN + len / CLONE_SHARE,
-        TxOp::Create { .. } | TxOp::Touch { .. } | TxOp::Truncate { .. } | TxOp::Zero { .. } => WRITE_MIN,
-        _ => 0,
-    };
-    let sum: u64 = txn.ops.iter().map(each).sum();
-    if removals > SMALL_REMOVAL { sum + removals } else { sum }
-}
-
-/// The space for a row of this size. It is written twice: for the log, and at the checkpoint.
-fn row_space(bytes: usize) -> u64 {
-    const OVERHEAD: usize = 24;
-    2 * (OVERHEAD + bytes) as u64
-}
-
-/// The space for rows that replace or copy those of an omap in a range of keys. `row_bytes` has what each of them holds.
-fn omap_sum(
-    store: &dyn ObjectRead,
-    coll: Coll,
-    oid: &GHObject,
-    (from, to): (&[u8], Option<&[u8]>),
-    row_bytes: impl Fn(&[u8], &[u8]) -> usize,
-) -> u64 {
-    const PAGE: usize = 256;
-    let (mut after, mut sum) = (from.to_vec(), 0);
-    while let Ok((rows, has_more)) = store.omap_between(coll, oid, Some(&after), to, PAGE) {
-        sum += rows.iter().map(|(key, value)| row_space(row_bytes(key.as_bytes(), value))).sum::<u64>();
-        match rows.last() {
-            Some((last, _)) if has_more => after = last.as_bytes().to_vec(),
-            _ => break,
-        }
-    }
-    sum
 }
 
 /// Whether a write may be made now.
@@ -402,6 +329,9 @@ impl Pg {
 
 #[cfg(test)]
 mod tests {
+    use os::{Coll, TxOp};
+    use types::GHObject;
+
     use super::*;
 
     const PG: SpgId = SpgId { pgid: types::PgId { pool: 1, seed: 0 }, shard: -1 };
@@ -508,32 +438,6 @@ mod tests {
     }
 
     #[test]
-    fn large_omaps_need_space_to_be_cloned_pushed_or_removed_by_range() {
-        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
-        let row = |n| (format!("{n:01000}").into(), bytes::Bytes::from(vec![0; 1000]));
-        let keys: SortedMap<_, _> = (0..1000).map(row).collect();
-        let mut store = os::MemStore::new();
-        let set = TxOp::OmapSet { coll, oid: oid.clone(), keys: keys.clone() };
-        store.apply(&Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }, set] }).expect("it applies");
-        let megabytes = |op| space_needed(&store, coll, &Transaction { ops: vec![op] }) / 1_000_000;
-        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 4);
-        let remove = |last| TxOp::OmapRmRange { coll, oid: oid.clone(), first: row(0).0, last: row(last).0 };
-        assert_eq!([300, 600, 2000].map(remove).map(megabytes), [0, 1, 2]);
-
-        let mut space = PeerSpace::default();
-        space.set_local(HARD_RESERVE + (1 << 20), 1 << 40);
-        let push = messages::PushOp { omap_entries: keys, ..Default::default() };
-        assert!(!space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }, || 0));
-    }
-
-    #[test]
-    fn many_small_changes_of_an_omap_need_little_space() {
-        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
-        let set = TxOp::OmapSet { coll, oid, keys: [("key".into(), "value".into())].into() };
-        assert!(space_needed(&os::MemStore::new(), coll, &Transaction { ops: vec![set; 10_000] }) < 2 << 20);
-    }
-
-    #[test]
     fn an_object_in_pieces_begins_only_if_it_fits_beside_those_that_have_begun() {
         let mut space = PeerSpace::default();
         space.set_local(HARD_RESERVE + (10 << 20), 1 << 40);
@@ -549,13 +453,5 @@ mod tests {
         assert!(fits(false, 4, 100), "it has begun");
         assert!(fits(true, 1, 100), "it is complete");
         assert!(fits(true, 100, 0), "it is the only one");
-    }
-
-    #[test]
-    fn removing_many_omap_keys_needs_space_in_however_many_operations_they_come() {
-        let (coll, keys) = (Coll::Pg(PG), (0..1000).map(|n| format!("{n:0100}").into()).collect());
-        let remove = TxOp::OmapRm { coll, oid: GHObject::min(), keys };
-        let needed = |ops| space_needed(&os::MemStore::new(), coll, &Transaction { ops: vec![remove.clone(); ops] });
-        assert_eq!([needed(1), needed(10)], [0, 2_480_000]);
     }
 }

@@ -28,7 +28,7 @@ use crate::persist::EncodedEntry;
 use crate::primary::Primary;
 use crate::replica::Replica;
 use crate::snap_map;
-use crate::space::space_needed;
+use crate::space_needed::space_needed;
 use crate::track::Event;
 use crate::watch::Effects;
 
