@@ -39,15 +39,12 @@ fn has_several_blocks(payload: &Payload) -> bool {
 }
 
 fn of_request(m: &MOSDOp) -> Vec<Payload> {
-    let (mut payloads, mut hints) = (Vec::new(), None);
-    for o in &m.ops {
-        if let OpArgs::AllocHint { flags, .. } = o.args {
-            hints = Some(flags);
-        }
-        let payload = |(off, data)| Payload { coll: Coll::Pg(m.pgid), oid: m.hobj.head().into(), off, data, hints };
-        payloads.extend(written_by(o).into_iter().flatten().map(payload).filter(has_several_blocks));
-    }
-    payloads
+    let hints = m.ops.iter().rev().find_map(|o| match o.args {
+        OpArgs::AllocHint { flags, .. } => Some(flags),
+        _ => (o.op == op::DELETE).then_some(0),
+    });
+    let payload = |(off, data)| Payload { coll: Coll::Pg(m.pgid), oid: m.hobj.head().into(), off, data, hints };
+    m.ops.iter().filter_map(written_by).flatten().map(payload).filter(has_several_blocks).collect()
 }
 
 /// Offsets, as in [`Payload`], and data.
@@ -79,13 +76,13 @@ fn split(extents: impl Iterator<Item = (u64, u64)>, mut data: Bytes) -> impl Ite
 fn of_write(m: &MOSDRepOp) -> Vec<Payload> {
     // The PG reports one that does not decode.
     let txn: Transaction = from_bytes(m.data.to_bytes()).unwrap_or_default();
-    let mut hints = None;
+    let hints = txn.ops.iter().rev().find_map(|op| match op {
+        TxOp::SetAllocHint { flags, .. } => Some(*flags),
+        TxOp::Remove { oid, .. } => oid.hobj.is_head().then_some(0),
+        _ => None,
+    });
     let payload = |op| match op {
         TxOp::Write { coll, oid, off, data, .. } => Some(Payload { coll, oid, off: Some(off), data, hints }),
-        TxOp::SetAllocHint { flags, .. } => {
-            hints = Some(flags);
-            None
-        }
         _ => None,
     };
     txn.ops.into_iter().filter_map(payload).filter(has_several_blocks).collect()
@@ -119,6 +116,8 @@ mod tests {
         let mut request = MOSDOp { ops, ..MOSDOp::default() };
         assert_eq!(of(Algorithm::Zlib, request.clone()), [(5, 9000, Some(256))]);
         assert_eq!(of(Algorithm::Lz4, request.clone()), []);
+        request.ops.swap(0, 1);
+        assert_eq!(of(Algorithm::Zlib, request.clone()), [(5, 9000, Some(256))]);
         request.pgid.pgid.pool += 1;
         assert_eq!(of(Algorithm::Zlib, request), []);
     }

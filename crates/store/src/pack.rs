@@ -195,28 +195,34 @@ impl Shared {
         }
         let mut hints: BTreeMap<(Coll, &GHObject), u32> = BTreeMap::new();
         for (i, op) in txn.ops.iter().enumerate() {
-            match op {
-                TxOp::SetAllocHint { coll, oid, flags, .. } => drop(hints.insert((*coll, oid), *flags)),
-                TxOp::Write { coll, oid, off, data, .. } => {
-                    let stored = || self.size_and_hints(*coll, oid, Wait::Yes).1;
-                    let hints = || *hints.entry((*coll, oid)).or_insert_with(stored);
-                    let Some(parameters) = parameters(&pools, *coll, *off, data, hints) else { continue };
-                    let known = self.packer.precompressed.take(data, &parameters);
-                    let mut packed = known.unwrap_or_else(|| {
-                        self.packer.lock_counts().inline +=
-                            pieces(*off, data.len(), parameters.piece_size).count() as u64;
-                        self.pack_write(&parameters, data)
-                    });
-                    let chunk_start = (off - parameters.off_in_chunk) / BLOCK;
-                    packed.extents.iter_mut().for_each(|extent| extent.first += chunk_start);
-                    if !packed.extents.is_empty() {
-                        writes.insert(i, packed);
-                    }
-                }
-                _ => {}
+            let TxOp::Write { coll, oid, off, data, .. } = op else { continue };
+            let hints = || *hints.entry((*coll, oid)).or_insert_with(|| self.hints_after(txn, *coll, oid));
+            let Some(parameters) = parameters(&pools, *coll, *off, data, hints) else { continue };
+            let known = self.packer.precompressed.take(data, &parameters);
+            let mut packed = known.unwrap_or_else(|| {
+                self.packer.lock_counts().inline += pieces(*off, data.len(), parameters.piece_size).count() as u64;
+                self.pack_write(&parameters, data)
+            });
+            let chunk_start = (off - parameters.off_in_chunk) / BLOCK;
+            packed.extents.iter_mut().for_each(|extent| extent.first += chunk_start);
+            if !packed.extents.is_empty() {
+                writes.insert(i, packed);
             }
         }
         writes
+    }
+
+    /// The allocation hints that a transaction leaves an object with. As in Ceph, they apply to all of its writes.
+    fn hints_after<'a>(&self, txn: &'a Transaction, of: Coll, mut object: &'a GHObject) -> u32 {
+        for op in txn.ops.iter().rev() {
+            match op {
+                TxOp::SetAllocHint { coll, oid, flags, .. } if (*coll, oid) == (of, object) => return *flags,
+                TxOp::Remove { coll, oid } if (*coll, oid) == (of, object) => return 0,
+                TxOp::Clone { coll, oid, dest } if (*coll, dest) == (of, object) => object = oid,
+                _ => {}
+            }
+        }
+        self.size_and_hints(of, object, Wait::Yes).1
     }
 
     /// See [`crate::Reader::precompress`].

@@ -212,6 +212,23 @@ fn hints_are_kept_with_the_object_and_its_clones() {
 }
 
 #[test]
+fn a_write_follows_the_hints_that_its_transaction_leaves() {
+    let hint = |n, flags| TxOp::SetAllocHint { coll: pg(0), oid: object(n), object_size: MIB, write_size: MIB, flags };
+    let (data, remove) = (text(1, MIB), TxOp::Remove { coll: pg(0), oid: object(0) });
+    let compresses = |ops| {
+        let (_, store) = new_store();
+        store.set_compression([(1, settings(CompressionMode::Passive, Algorithm::Lz4))].into());
+        change(&store, vec![hint(0, COMPRESSIBLE), hint(1, 0)]);
+        change(&store, ops);
+        space(&store).compressed.original > 0
+    };
+    assert!(!compresses(vec![remove, write(0, 0, &data)]));
+    assert!(!compresses(vec![clone(1, 0), write(0, 0, &data)]));
+    assert!(compresses(vec![clone(0, 1), write(1, 0, &data)]));
+    assert!(compresses(vec![write(1, 0, &data), hint(1, COMPRESSIBLE)]));
+}
+
+#[test]
 fn an_object_that_is_overwritten_in_small_pieces_never_takes_more_than_plain_data() {
     let (disk, store) = new_store();
     let mut data = text(1, MIB).to_vec();
