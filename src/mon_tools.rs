@@ -15,7 +15,7 @@ use store::{Options, Store};
 use types::{Epoch, GHObject, UTime};
 
 use crate::daemon;
-use crate::store_tools::store_dir;
+use crate::store_tools::{cannot_open, store_dir};
 
 /// The number of objects per listing.
 const LIST_BATCH: usize = 512;
@@ -108,8 +108,7 @@ fn check_no_majority(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
 /// Reads all maps in an OSD's store.
 fn collect(osd: &Path, found: &mut Found) -> Result<()> {
     let dir: PathBuf = store_dir(osd)?;
-    let store =
-        Store::open_read_only(&dir, Options::default()).context("cannot open its store (the OSD must be stopped)")?;
+    let store = Store::open_read_only(&dir, Options::default()).map_err(|e| cannot_open(&dir, e))?;
     let reader = store.reader();
     let mut from = Some(GHObject::min());
     while let Some(at) = from {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use cli::args::{StoreArg, StoreCommand};
 use os::{Coll, ObjectRead, Transaction};
-use store::{DevicePaths, Options, Store, Superblock};
+use store::{DevicePaths, OpenError, Options, Store, Superblock, SuperblockError};
 use types::{PgId, SpgId};
 
 /// Runs a command, and returns its exit code.
@@ -23,10 +23,10 @@ pub fn run(command: &StoreCommand) -> Result<i32> {
         }
         StoreCommand::Grow(store) => devices::grow(&store_dir(&store.dir)?),
         StoreCommand::Wipe { device, yes } => devices::wipe(device, *yes),
-        StoreCommand::List { store, pgid: None } => objects::list_pgs(&open_read_only(store)?),
-        StoreCommand::List { store, pgid: Some(pgid) } => objects::list(&open_read_only(store)?, pgid),
+        StoreCommand::List { store, pgid: None } => objects::list_pgs(&open_what_is_left(store, true)?),
+        StoreCommand::List { store, pgid: Some(pgid) } => objects::list(&open_what_is_left(store, true)?, pgid),
         StoreCommand::Export { store, pgid, file, skip_unreadable } => {
-            pgs::export(&open_read_only(store)?, pgid, file, *skip_unreadable)
+            pgs::export(&open_what_is_left(store, *skip_unreadable)?, pgid, file, *skip_unreadable)
         }
         StoreCommand::Import { store, file, dry_run, force } => pgs::import(store, file, *dry_run, *force),
         StoreCommand::RemoveObject { store, pgid, object, namespace, clone, yes } => {
@@ -93,7 +93,24 @@ fn repair(dir: &Path, dry_run: bool) -> Result<i32> {
 /// Opens a store without changing it: its log is replayed in memory only.
 fn open_read_only(at: &StoreArg) -> Result<Store> {
     let dir = store_dir(&at.dir)?;
-    Store::open_read_only(&dir, Options::default()).with_context(|| cannot_open(&dir))
+    Store::open_read_only(&dir, Options::default()).map_err(|e| cannot_open(&dir, e))
+}
+
+/// The same; if the log is damaged and `may_lose_writes`, in the state before the damage.
+fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<Store> {
+    let dir = store_dir(&at.dir)?;
+    match Store::open_read_only(&dir, Options::default()) {
+        Err(OpenError::Wal(e)) if e.spares_earlier_transactions() => {
+            let why = types::error_chain(&e);
+            if !may_lose_writes {
+                bail!("{why}; --skip-unreadable exports the PG as it was before that");
+            }
+            cli::complain!("{why}; using the state before that, which lacks the newest writes");
+            Store::open_before_damage(&dir, Options::default())
+        }
+        opened => opened,
+    }
+    .map_err(|e| cannot_open(&dir, e))
 }
 
 /// Opens a store to change it. A preview must not convert it to a format that its OSD may not know yet.
@@ -103,7 +120,7 @@ fn open(at: &StoreArg, is_preview: bool) -> Result<Store> {
     if is_preview {
         return open_read_only(at);
     }
-    Store::open_unthreaded(&dir, Options::default()).with_context(|| cannot_open(&dir))
+    Store::open_unthreaded(&dir, Options::default()).map_err(|e| cannot_open(&dir, e))
 }
 
 /// Refuses the store of another OSD than its folder is named after: disks and mounts can change places.
@@ -120,8 +137,10 @@ fn check_owner(folder: &Path, store: &Path) -> Result<()> {
     }
 }
 
-fn cannot_open(dir: &Path) -> String {
-    format!("cannot open the store in {} (its OSD must be stopped)", dir.display())
+pub fn cannot_open(dir: &Path, why: OpenError) -> anyhow::Error {
+    let is_in_use = matches!(why, OpenError::Superblock(SuperblockError::InUse));
+    let hint = if is_in_use { " (its OSD must be stopped)" } else { "" };
+    anyhow::Error::new(why).context(format!("cannot open the store in {}{hint}", dir.display()))
 }
 
 /// The ID of a PG in the store.

@@ -286,7 +286,8 @@ pub enum StoreCommand {
         pgid: String,
         /// The file to create; it must not exist
         file: PathBuf,
-        /// Leave out objects that cannot be read; the imported copy records them as missing
+        /// Leave out objects that cannot be read; the imported copy records them as missing. If the store's log is
+        /// damaged, also leave out the writes from there on
         #[arg(long)]
         skip_unreadable: bool,
     },

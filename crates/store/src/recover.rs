@@ -24,7 +24,7 @@ use crate::record::{Meta, decode_meta};
 use crate::space::{Count, Counts, Space};
 use crate::store::OpenError;
 use crate::superblock::Superblock;
-use crate::wal::{ReplayError, Wal};
+use crate::wal::{LogDamage, ReplayError, Wal};
 
 /// Opens the files of an existing store. An empty file means that data was lost, and must not pass for a new store.
 pub fn open_existing(dir: &Path, superblock: &Superblock, access: Access) -> Result<Devices, OpenError> {
@@ -46,7 +46,16 @@ pub fn open_existing(dir: &Path, superblock: &Superblock, access: Access) -> Res
 
 /// Replays the log into the checkpoint.
 pub fn recover(devices: &Devices, base: &dyn KvBase, superblock: &Superblock) -> Result<Wal, OpenError> {
-    replay(devices, base, superblock, |taken| raw::share_during_replay(devices, base, superblock.size, taken))
+    recover_with(devices, base, superblock, LogDamage::Refused)
+}
+
+pub fn recover_with(
+    devices: &Devices,
+    base: &dyn KvBase,
+    superblock: &Superblock,
+    damage: LogDamage,
+) -> Result<Wal, OpenError> {
+    replay(devices, base, superblock, damage, |taken| raw::share_during_replay(devices, base, superblock.size, taken))
 }
 
 /// As [`recover`], without relying on the stored map of used blocks: if that is wrong, new metadata could overwrite objects.
@@ -55,7 +64,8 @@ pub fn recover_for_repair(
     base: &Arc<dyn KvBase>,
     superblock: &Superblock,
 ) -> Result<Wal, OpenError> {
-    replay(devices, &**base, superblock, |taken| raw::share_during_repair(devices, base, superblock.size, taken))
+    let share = |taken: &[Run]| raw::share_during_repair(devices, base, superblock.size, taken);
+    replay(devices, &**base, superblock, LogDamage::Refused, share)
 }
 
 /// `share` finds free blocks for the checkpoint, given those that the log has taken.
@@ -63,6 +73,7 @@ fn replay(
     devices: &Devices,
     base: &dyn KvBase,
     superblock: &Superblock,
+    damage: LogDamage,
     share: impl FnOnce(&[Run]) -> Result<(), OpenError>,
 ) -> Result<Wal, OpenError> {
     let mark = base.mark()?;
@@ -70,7 +81,11 @@ fn replay(
     if mark.wal_pos % superblock.wal_ring > devices.wal.len() {
         return Err(OpenError::TruncatedLog { len: devices.wal.len(), mark: mark.wal_pos % superblock.wal_ring });
     }
-    let from_mark = || Wal::new(devices.wal.clone(), superblock.wal_ring, superblock.tag(), mark);
+    let from_mark = || {
+        let mut wal = Wal::new(devices.wal.clone(), superblock.wal_ring, superblock.tag(), mark);
+        wal.damage = damage;
+        wal
+    };
     let (mut wal, end) = (from_mark(), superblock.size / BLOCK);
     let mut replayed = Overlay::default();
     let mut spilled_to: Vec<Run> = Vec::new();

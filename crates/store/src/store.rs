@@ -26,12 +26,13 @@ use crate::priority;
 use crate::raw::{self, DeviceError, DevicePaths, SharedAllocator};
 use crate::reader::Reader;
 use crate::record::{Meta, Record};
-use crate::recover::{Claimed, find_blocks, has_shared_blocks, open_existing, read_colls, recover};
+use crate::recover::{Claimed, find_blocks, has_shared_blocks, open_existing, read_colls, recover_with};
 use crate::scratch;
 use crate::stage::{Changes, Stage, SubmitError};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
 use crate::superblock::{self, Superblock, SuperblockError};
-use crate::wal::WalError;
+use crate::tree;
+use crate::wal::{LogDamage, WalError};
 
 /// How long closing a store may take to tell its device which space is free.
 const DISCARDS_AT_CLOSE: Duration = Duration::from_secs(2);
@@ -285,15 +286,29 @@ impl Store {
         Ok(store)
     }
 
-    /// Opens a store without changing it: writes, including the replay of the log, stay in memory and are discarded.
+    /// Opens a store without changing it: writes, including the replay of the log, stay in memory and are discarded. Damaged
+    /// metadata fails only the reads that need it.
     ///
     /// # Errors
     /// As [`Store::open`].
     pub fn open_read_only(dir: &Path, options: Options) -> Result<Self, OpenError> {
+        Self::open_in_memory(dir, options, LogDamage::Refused)
+    }
+
+    /// As [`Store::open_read_only`], but without the transactions from a damaged batch of the log on.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub fn open_before_damage(dir: &Path, options: Options) -> Result<Self, OpenError> {
+        Self::open_in_memory(dir, options, LogDamage::EndsLog)
+    }
+
+    fn open_in_memory(dir: &Path, options: Options, damage: LogDamage) -> Result<Self, OpenError> {
         let superblock = Superblock::read(dir)?;
         let lock = superblock::lock(dir)?;
         let devices = scratch::over(&open_existing(dir, &superblock, Access::Read)?);
-        let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
+        tree::forget_damage(&*devices.kv)?;
+        let mut store = Self::open_with(devices, options, &dir.display().to_string(), &superblock, damage)?;
         store._lock = Some(lock);
         Ok(store)
     }
@@ -308,9 +323,19 @@ impl Store {
         disk: &str,
         superblock: &Superblock,
     ) -> Result<Self, OpenError> {
+        Self::open_with(devices, options, disk, superblock, LogDamage::Refused)
+    }
+
+    fn open_with(
+        devices: Devices,
+        options: Options,
+        disk: &str,
+        superblock: &Superblock,
+        damage: LogDamage,
+    ) -> Result<Self, OpenError> {
         devices.volume.configure(options.share.clone(), 2 * reserve(superblock.size));
         let base = kv::open_verified(devices.kv.clone(), options.kv_cache_bytes)?;
-        let wal = recover(&devices, &*base, superblock)?;
+        let wal = recover_with(&devices, &*base, superblock, damage)?;
         let mark = base.mark()?;
         let mut layers = Layers::over(base);
         let Claimed { mut alloc, present, space } = find_blocks(&devices, &layers, superblock.size)?;

@@ -72,6 +72,21 @@ pub enum WalError {
     SpilledMeta { txn: u64, source: io::Error },
 }
 
+impl WalError {
+    /// Whether the transactions before the damage can be replayed: see [`LogDamage::EndsLog`].
+    pub fn spares_earlier_transactions(&self) -> bool {
+        matches!(self, Self::Io(_) | Self::Damaged { .. })
+    }
+}
+
+/// What a replay makes of a batch that is damaged or cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogDamage {
+    Refused,
+    /// Acknowledged writes from there on are lost, so this is only for a replay in memory.
+    EndsLog,
+}
+
 /// Why a record could not be replayed.
 #[derive(Debug)]
 pub enum ReplayError {
@@ -149,20 +164,25 @@ pub struct Wal {
     batches: VecDeque<(u64, u64)>,
     /// The contents of the block in which the head lies, up to the head. `None`: not read yet.
     block: Option<AlignedBuf>,
+    pub damage: LogDamage,
 }
 
 impl Wal {
     pub fn new(device: Arc<dyn BlockDevice>, ring: u64, tag: u64, mark: Mark) -> Self {
         let (pos, next_txn) = (mark.wal_pos, mark.wal_txn);
         let file = Arc::new(LogFile { device, ring, growing: Mutex::default(), fixed_len: AtomicBool::new(false) });
-        Self { file, tag, head: pos, tail: pos, to_come: 0, next_txn, batches: VecDeque::new(), block: None }
+        let (batches, damage) = (VecDeque::new(), LogDamage::Refused);
+        Self { file, tag, head: pos, tail: pos, to_come: 0, next_txn, batches, block: None, damage }
     }
 
     /// Passes all records after the mark to `each`, in order, and checks that the log ends with them.
     pub fn replay(&mut self, each: impl FnMut(u64, Record) -> Result<(), ReplayError>) -> Result<(), WalError> {
         self.check_round()?;
         self.read_records(each)?;
-        self.refuse_if_anything_follows()
+        match self.damage {
+            LogDamage::Refused => self.refuse_if_anything_follows(),
+            LogDamage::EndsLog => Ok(()),
+        }
     }
 
     /// Checks that the log and the mark belong together. The batch at the beginning of the file tells the log's round, unless
@@ -261,8 +281,8 @@ impl Wal {
         };
         match read_repeatedly(read, drop_cached) {
             Ok(batch) => Ok(Some(batch)),
-            Err(None) => Ok(None),
-            Err(Some(e)) => Err(e),
+            Err(Some(e)) if self.damage == LogDamage::Refused => Err(e),
+            Err(_) => Ok(None),
         }
     }
 

@@ -170,6 +170,14 @@ pub fn is_tree(device: &dyn BlockDevice) -> io::Result<bool> {
     Ok(read_headers(device)?.chunks(PAGE).any(|page| page.starts_with(MAGIC)))
 }
 
+/// Removes the note of damage, if the device has a tree. That then opens without being verified as a whole.
+pub fn forget_damage(device: &dyn BlockDevice) -> io::Result<()> {
+    match device.len() >= NOTE_AT + PAGE as u64 && is_tree(device)? {
+        true => device.write_at(NOTE_AT, &[0; PAGE]),
+        false => Ok(()),
+    }
+}
+
 impl TreeBase {
     /// Opens a tree, or creates one if the device is empty.
     ///

@@ -15,7 +15,7 @@ use crate::gen_txn::{Rng, apply_both, contents, first_txn, options, txn};
 pub struct Dir(pub PathBuf);
 
 impl Dir {
-    fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("spirula-store-{}-{name}", std::process::id()));
         let meta: SortedMap<_, _> = [("whoami".to_owned(), "3".to_owned())].into();
         let geometry = Geometry { uuid: Uuid::from_random([3; 16]), size: 256 << 20, wal_ring: 2 << 20 };

@@ -16,4 +16,5 @@ mod model;
 mod old_format;
 mod prefetch;
 mod raw;
+mod rescue;
 mod sharing;

@@ -1,0 +1,64 @@
+//! What can still be read of a store that does not open any more.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+
+use bytes::Bytes;
+use os::{Coll, ObjectRead, Transaction, TxOp};
+use store::{OpenError, Options, Store};
+
+use crate::files::Dir;
+use crate::gen_txn::{Rng, first_txn, object};
+
+const COLL: Coll = Coll::Meta;
+
+/// A store with three objects that each got this change in a commit of its own, and the data of each.
+fn store_with(dir: &Dir, change: impl Fn(u64, Bytes) -> TxOp) -> (Store, Vec<Bytes>) {
+    let (store, mut rng) = (Store::open_unthreaded(&dir.0, Options::default()).unwrap(), Rng(1));
+    store.submit(0, &first_txn()).unwrap();
+    let all: Vec<Bytes> = (0..3).map(|_| (0..40_000).map(|_| rng.next() as u8).collect()).collect();
+    for (n, data) in (0..).zip(&all) {
+        store.submit(n, &Transaction { ops: vec![change(n, data.clone())] }).unwrap();
+        store.commit_step().unwrap();
+    }
+    (store, all)
+}
+
+fn damage(dir: &Dir, file: &str, data: &[u8]) {
+    let (path, part) = (dir.0.join(file), &data[20_000..20_032]);
+    let at = fs::read(&path).unwrap().windows(part.len()).position(|w| w == part).expect("it was written");
+    fs::File::options().write(true).open(path).unwrap().write_all_at(&[!part[0]], at as u64).unwrap();
+}
+
+#[test]
+fn metadata_that_is_known_to_be_damaged_hides_nothing_else() {
+    let dir = Dir::new("rescue-tree");
+    let set = |n, value| TxOp::OmapSet { coll: COLL, oid: object(n), keys: [("key".into(), value)].into() };
+    let (store, values) = store_with(&dir, set);
+    store.close().unwrap();
+    damage(&dir, "kv", &values[1]);
+    let value = |store: &Store, n| store.omap_values(COLL, &object(n), &["key".into()]).map(|v| v.into_values().next());
+    assert!(value(&Store::open_unthreaded(&dir.0, Options::default()).unwrap(), 1).is_err());
+
+    let store = Store::open_read_only(&dir.0, Options::default()).unwrap();
+    assert!(value(&store, 1).is_err());
+    assert_eq!(value(&store, 0).unwrap().unwrap(), values[0]);
+    drop(store);
+    assert!(matches!(Store::open_unthreaded(&dir.0, Options::default()), Err(OpenError::Kv(_))));
+}
+
+#[test]
+fn a_damaged_log_leaves_the_transactions_before() {
+    let dir = Dir::new("rescue-log");
+    let (store, data) =
+        store_with(&dir, |n, data| TxOp::Write { coll: COLL, oid: object(n), off: 0, data, fadvise: 0 });
+    drop(store);
+    damage(&dir, "wal", &data[1]);
+
+    let store = Store::open_before_damage(&dir.0, Options::default()).unwrap();
+    let found = [0, 1, 2].map(|n| store.read(COLL, &object(n), 0, u64::MAX).unwrap());
+    assert_eq!(found, [Some(data[0].clone()), None, None]);
+    drop(store);
+    let refused = Store::open_read_only(&dir.0, Options::default()).map(drop);
+    assert!(matches!(refused, Err(OpenError::Wal(e)) if e.spares_earlier_transactions()));
+}
