@@ -21,6 +21,8 @@ const CACHE_MAX: usize = 64;
 const RECENT_MAX: usize = 16;
 /// The most incrementals in one message (Ceph: `osd_map_share_max_epochs`).
 const SHARE_MAX: u32 = 40;
+/// How many unreadable full maps in a row are made again.
+const REBUILT_MAX: u32 = 8;
 
 /// Why a map that was received or stored cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +37,8 @@ pub enum MapError {
     Decode { what: String, source: denc::DecodeError },
     #[error("{0} is missing in the store")]
     Missing(String),
+    #[error("no OSD has used this store yet: start the OSD once, and stop it again")]
+    Unused,
     #[error("incremental {epoch} does not apply to map {on}: {why}")]
     Apply { epoch: Epoch, on: Epoch, why: String },
 }
@@ -70,6 +74,22 @@ pub(crate) fn read_whole(store: &dyn ObjectRead, oid: &GHObject) -> Result<Optio
     store
         .read(Coll::Meta, oid, 0, u64::from(u32::MAX))
         .map_err(|source| MapError::Read { what: oid.hobj.oid.to_string(), source })
+}
+
+/// A full map. One that cannot be read is made again from the map before and its incremental: otherwise one bad block would keep
+/// the OSD from starting, and its PGs from being exported.
+pub(crate) fn read_full(store: &dyn ObjectRead, epoch: Epoch) -> Result<Option<Bytes>, MapError> {
+    read_whole(store, &full_object(epoch)).or_else(|e| rebuild_full(store, epoch).map(Some).ok_or(e))
+}
+
+fn rebuild_full(store: &dyn ObjectRead, epoch: Epoch) -> Option<Bytes> {
+    let read = |oid| read_whole(store, &oid).ok().flatten();
+    let mut earlier = (epoch.saturating_sub(REBUILT_MAX)..epoch).rev();
+    let mut map = decode_map(earlier.find_map(|epoch| read(full_object(epoch)))?).ok()?;
+    for next in map.epoch + 1..=epoch {
+        map.apply(&Decoder::new(read(inc_object(next))?).get().ok()?).ok()?;
+    }
+    Some(map.encode_canonical())
 }
 
 pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
@@ -148,7 +168,7 @@ impl Maps {
     /// If it is missing or damaged.
     pub fn read(store: &dyn ObjectRead, epoch: Epoch) -> Result<OsdMap, MapError> {
         let what = || format!("osdmap.{epoch}");
-        let raw = read_whole(store, &full_object(epoch))?.ok_or_else(|| MapError::Missing(what()))?;
+        let raw = read_full(store, epoch)?.ok_or_else(|| MapError::Missing(what()))?;
         decode_map(raw).map_err(|source| MapError::Decode { what: what(), source })
     }
 
@@ -261,7 +281,7 @@ impl Maps {
     fn full(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Option<Bytes>, MapError> {
         match self.recent.get(&epoch) {
             Some((full, _)) => Ok(Some(full.clone())),
-            None => read_whole(store, &full_object(epoch)),
+            None => read_full(store, epoch),
         }
     }
 
@@ -314,6 +334,22 @@ mod tests {
 
     fn message(maps: impl IntoIterator<Item = (Epoch, Bytes)>) -> MOSDMap {
         MOSDMap { maps: maps.into_iter().collect(), ..MOSDMap::default() }
+    }
+
+    #[test]
+    fn unreadable_full_maps_are_made_again_from_their_incrementals() {
+        let (mut maps, txn) = Maps::mkfs(0, Uuid::default(), Uuid::default());
+        let inc = |epoch| Incremental { new_max_osd: Some(epoch as i32), ..Incremental::new(Uuid::default(), epoch) };
+        let incremental_maps = (1..=4).map(|epoch| (epoch, to_bytes(&inc(epoch), features::ALL))).collect();
+        let mut store = MemStore::new();
+        store.apply(&txn).unwrap();
+        store.apply(&maps.add(&MOSDMap { incremental_maps, ..MOSDMap::default() }, false).unwrap().txn).unwrap();
+        let intact = read_full(&store, 4).unwrap();
+        [3, 4].into_iter().for_each(|epoch| store.make_data_unreadable(Coll::Meta, &full_object(epoch)).unwrap());
+        assert_eq!(read_full(&store, 4).unwrap(), intact);
+        assert_eq!(Maps::load(&store).unwrap().unwrap().current().max_osd(), 4);
+        store.make_data_unreadable(Coll::Meta, &inc_object(3)).unwrap();
+        assert!(matches!(Maps::load(&store), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use pg::Pg;
 use pg::export_import::{self, Head};
 use types::{Epoch, PgId, SpgId};
 
-use crate::maps::{MapError, Maps, decode_map, full_object, read_whole, write_whole};
+use crate::maps::{MapError, Maps, decode_map, full_object, read_full, write_whole};
 
 /// A stopped OSD.
 pub struct Offline<'a> {
@@ -74,6 +74,9 @@ impl<'a> Offline<'a> {
     /// # Errors
     /// If the store does not belong to an OSD, or is damaged.
     pub fn open(store: &'a dyn ObjectRead) -> Result<Self, MapError> {
+        if !store.collection_exists(Coll::Meta) {
+            return Err(MapError::Unused);
+        }
         let maps = Maps::load(store)?.ok_or_else(|| MapError::Missing("the OSD's superblock".to_owned()))?;
         Ok(Self { store, map: maps.current().clone(), superblock: maps.superblock })
     }
@@ -104,7 +107,7 @@ impl<'a> Offline<'a> {
     }
 
     fn raw_map(&self, epoch: Epoch) -> Result<Option<Bytes>, MapError> {
-        read_whole(self.store, &full_object(epoch))
+        read_full(self.store, epoch)
     }
 
     /// Checks whether an exported PG can be imported. `force` permits that maps after its epoch are missing.
