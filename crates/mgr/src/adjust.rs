@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use osdmap::OsdMap;
 use types::flags::pg_state;
-use types::{OsdId, PgId, PgPool, PoolId, pool};
+use types::{OsdId, PgId, PgPool, PoolId, osd_state, pool};
 
 use crate::stats::PgMap;
 
@@ -43,6 +43,8 @@ const ACTIVE_CLEAN: u64 = pg_state::ACTIVE | pg_state::CLEAN;
 /// How many log entries the PGs of a pool may have that one OSD splits at once. It stores those of the new PGs again, and
 /// all its clients wait meanwhile.
 const SPLIT_ENTRIES_MAX: i64 = 50_000;
+/// The space that a full OSD must have left for that. On larger disks a split does no harm, and may help to spread the data.
+const SPLIT_SPACE_MIN: u64 = 64 << 20;
 
 /// Of the whole cluster.
 struct Health {
@@ -94,6 +96,9 @@ pub fn steps(pgs: &PgMap, map: &OsdMap, limits: Limits) -> Vec<Step> {
 /// then move again.
 fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Limits, steps: &mut Vec<Step>) -> bool {
     if p.pg_num_target > p.pg_num {
+        if is_too_full_to_split(pgs, map, id) {
+            return false;
+        }
         let has_peered = |s: &types::PgStat| s.state & (pg_state::ACTIVE | pg_state::PEERED) != 0;
         if (0..p.pg_num).all(|seed| pgs.pgs.get(&PgId::new(id, seed)).is_some_and(has_peered)) {
             let add =
@@ -120,6 +125,15 @@ fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Lim
     }
     steps.push(Step::PgNum(id, p.pg_num - 1));
     true
+}
+
+/// An OSD cannot refuse a split, and would stop if it had no space for the new logs.
+fn is_too_full_to_split(pgs: &PgMap, map: &OsdMap, id: PoolId) -> bool {
+    let is_full = |osd: &OsdId| {
+        map.state(*osd) & osd_state::FULL != 0
+            && pgs.osds.get(osd).is_some_and(|stat| stat.statfs.available < SPLIT_SPACE_MIN)
+    };
+    pgs.pgs.iter().any(|(pg, stat)| pg.pool == id && stat.acting.iter().chain(&stat.up).any(is_full))
 }
 
 /// How many of the `wanted` new PGs stay within [`SPLIT_ENTRIES_MAX`]; at least one.
@@ -213,6 +227,22 @@ mod tests {
             pgs.pgs.insert(PgId::new(1, seed), stat);
         }
         pgs
+    }
+
+    #[test]
+    fn a_pool_is_not_split_while_a_full_osd_has_no_space_for_the_new_logs() {
+        let splits = |state, available| {
+            let (mut m, mut pgs) = (OsdMap::default(), pgs(8, ACTIVE_CLEAN));
+            let mut inc = osdmap::Incremental::new(types::Uuid::default(), 1);
+            (inc.new_max_osd, inc.new_state) = (Some(1), [(0, osd_state::EXISTS | state)].into());
+            m.apply(&inc).unwrap();
+            m.pools.insert(1, pool(8, 8, 32).into());
+            pgs.pgs.get_mut(&PgId::new(1, 3)).unwrap().acting = vec![0];
+            pgs.osds.entry(0).or_default().statfs.available = available;
+            steps(&pgs, &m, LIMITS) == [Step::PgNum(1, 32)]
+        };
+        assert!(!splits(osd_state::FULL, 30 << 20));
+        assert!(splits(osd_state::FULL, 1 << 30) && splits(0, 30 << 20));
     }
 
     #[test]
