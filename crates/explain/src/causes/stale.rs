@@ -14,6 +14,8 @@ const CREATED_MAX: usize = 3;
 
 /// After this time, an OSD that is up and has a PG has reported it.
 const REPORTED_SECS: u64 = 30;
+/// After this time, it has probably lost the PG.
+const OVERDUE_SECS: u64 = 60;
 
 pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     let mut groups: SortedMap<Vec<OsdId>, Vec<PgId>> = SortedMap::new();
@@ -67,6 +69,17 @@ pub(super) fn finding(f: &Facts, members: Vec<OsdId>, pgs: Vec<PgId>) -> Finding
         // Another member becomes the primary, and reports.
         let (osds, are_up) = (words::osds(&up), words::is(up.len()));
         let sentence = format!("{which} {are} stale: no OSD reports, although {osds} {are_up} up.");
+        if reported.is_some_and(|at| f.since(at) > OVERDUE_SECS) && down.is_empty() {
+            return Finding {
+                data: format!("unknown: {osds} may have started with an empty or a wrong store").into(),
+                io: "blocked".into(),
+                waiting: Waiting::no(
+                    "helps only just after a start; otherwise check the mounts, or import the PGs from the old store",
+                ),
+                osds: up,
+                ..common(Severity::IoBlocked, sentence)
+            };
+        }
         return Finding {
             data: "unchanged since the last report".into(),
             io: "blocked until then".into(),
@@ -121,6 +134,12 @@ mod tests {
     fn waiting_helps_only_if_another_osd_with_the_pg_is_up() {
         assert!(found("stale+active+clean", &[2, 0]).waiting.helps);
         assert!(!found("stale+active+clean", &[2, 3]).waiting.helps);
+    }
+
+    #[test]
+    fn an_osd_that_is_up_and_does_not_report_for_long_may_have_lost_the_pg() {
+        let lost = found("stale+active+clean", &[0]);
+        assert!(!lost.waiting.helps && format!("{:?}", lost.data).contains("empty"));
     }
 
     #[test]
