@@ -604,7 +604,7 @@ impl Primary {
         // What a client's write would wait for.
         let absent = pg.missing.contains(head) || self.recovery.is_settling(head);
         let whole = !absent && self.missing_loc.needs(head).is_none() && !self.given_up.contains(head);
-        let taken = self.scrub.blocks(head) || self.is_reserved(head);
+        let taken = self.scrub.blocks(head) || self.is_reserved(head) || !self.has_space_for_info(pg, env, head);
         if !self.serves(pg) || !whole || taken || !pg.contexts.try_lock(head, Lock::Write) {
             return false;
         }

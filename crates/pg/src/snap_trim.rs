@@ -395,6 +395,10 @@ impl Primary {
             if is_scrubbed {
                 break;
             }
+            if !self.has_space_to_trim(pg, env, clone) {
+                self.skip_clone(pg, env, clone, "no space for its large attributes; free some, and scrub the PG");
+                break;
+            }
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.
             let yields = !in_flight.is_empty() && pg.waiting.is_lock_wanted(&head);
             if yields || self.scrub.repairs.awaits_lock(&head) || !pg.contexts.try_lock(&head, Lock::Write) {
@@ -419,7 +423,7 @@ impl Primary {
                 }
                 Err(e) => {
                     self.unlock_untrimmed(pg, &head);
-                    self.skip_damaged_clone(pg, env, clone, &e);
+                    self.skip_clone(pg, env, clone, &format!("{e}; run `ceph pg repair {}`", pg.id.pgid));
                     break;
                 }
             };
@@ -454,9 +458,14 @@ impl Primary {
         fetches
     }
 
-    fn skip_damaged_clone(&mut self, pg: &mut PgCopy, env: &mut Env, clone: &HObject, why: &TrimError) {
-        let pgid = pg.id.pgid;
-        env.cluster_log(Level::Error, format!("{pgid} cannot trim {clone}: {why}; run `ceph pg repair {pgid}`"));
+    /// Trimming changes the info of the head, and of the clone unless that is removed.
+    fn has_space_to_trim(&self, pg: &PgCopy, env: &Env, clone: &HObject) -> bool {
+        let is_removed = || !pg.accesses_of_removals(env, std::slice::from_ref(clone), self.trim.snap).is_empty();
+        self.has_space_for_info(pg, env, &clone.head()) && (self.has_space_for_info(pg, env, clone) || is_removed())
+    }
+
+    fn skip_clone(&mut self, pg: &mut PgCopy, env: &mut Env, clone: &HObject, why: &str) {
+        env.cluster_log(Level::Error, format!("{} cannot trim {clone}: {why}", pg.id.pgid));
         if self.trim.damaged.len() < DAMAGED_MAX {
             self.trim.damaged.insert(clone.clone());
         } else {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use os::Transaction;
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
-use types::{OsdId, PoolId, SpgId, osd_state};
+use types::{HObject, OsdId, PoolId, SpgId, osd_state};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -23,7 +23,7 @@ use crate::injected_bugs::{self, Bug};
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::replicated::bytes_to_come;
-use crate::space_needed::{WRITE_MIN, space_for_push, space_needed};
+use crate::space_needed::{WRITE_MIN, adds_metadata, space_for_info, space_for_push, space_needed};
 
 /// Replicas with less free space than this report it.
 const LOW_SPACE: u64 = 2 << 30;
@@ -264,17 +264,27 @@ impl Primary {
         }
         let tries = op.tries_when_full();
         let need = space_needed(env.store, pg.coll(), txn);
-        if need == 0 || tries && need <= WRITE_MIN {
+        if need == 0 || tries && need <= WRITE_MIN && !adds_metadata(env.store, txn) {
             return Admission::Admit;
         }
         let reserve = if tries { env.space.hard_reserve() } else { env.space.reserve() };
-        let fits_here = env.space.local_free >= reserve + need && env.space.fits_from_all(env.space.local_free, need);
-        let mut others = self.actingbackfill.iter().filter(|o| **o != pg.whoami);
-        match fits_here && others.all(|osd| env.space.fits(env.now.mono, *osd, need, reserve)) {
+        match self.fits_everywhere(pg, env, need, reserve) {
             true => Admission::Admit,
             false if tries => Admission::Refuse,
             false => Admission::Wait,
         }
+    }
+
+    /// Whether the PG itself may change the info of an object, which may have large attributes.
+    pub(crate) fn has_space_for_info(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+        let need = env.space.is_low().then(|| space_for_info(env.store, pg.coll(), &soid.clone().into())).flatten();
+        need.is_none_or(|need| self.fits_everywhere(pg, env, need, env.space.hard_reserve()))
+    }
+
+    fn fits_everywhere(&self, pg: &PgCopy, env: &Env, need: u64, reserve: u64) -> bool {
+        let fits_here = env.space.local_free >= reserve + need && env.space.fits_from_all(env.space.local_free, need);
+        let mut others = self.actingbackfill.iter().filter(|o| **o != pg.whoami);
+        fits_here && others.all(|osd| env.space.fits(env.now.mono, *osd, need, reserve))
     }
 
     /// Asks for new reports if a replica is no longer full. By its old one, writes that cannot wait would be refused.

@@ -11,6 +11,7 @@ use os::{Coll, ObjectRead, Transaction, TxOp};
 use sorted::SortedSet;
 use types::GHObject;
 
+use crate::object::{OI_ATTR, SS_ATTR};
 use crate::ops::limits::pairs_bytes;
 
 /// The least that a write takes: a block, its row in the metadata and its log entry.
@@ -67,7 +68,26 @@ pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction
     sum + large(removals, SMALL_REMOVAL) + large(metadata, SMALL_METADATA) + 2 * kept
 }
 
-/// The same for a piece of an object. A later piece writes the attributes of the first one again.
+/// The space for a write that changes only an object's info, if that is more than the reserve has for it.
+pub(crate) fn space_for_info(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> Option<u64> {
+    let kept = attrs_bytes(store, coll, oid, |_| true) + header_bytes(store, coll, oid);
+    (kept > SMALL_METADATA).then_some(2 * kept)
+}
+
+/// Whether a transaction makes a client's attribute or an omap header larger. However small, such writes add up.
+pub(crate) fn adds_metadata(store: &dyn ObjectRead, txn: &Transaction) -> bool {
+    txn.ops.iter().any(|op| match op {
+        TxOp::SetAttrs { coll, oid, attrs } => attrs.iter().any(|(name, value)| {
+            let is_larger =
+                || store.attr(*coll, oid, name.as_bytes()).ok().flatten().is_none_or(|old| value.len() > old.len());
+            name != OI_ATTR && name != SS_ATTR && is_larger()
+        }),
+        TxOp::OmapSetHeader { coll, oid, header } => header.len() as u64 > header_bytes(store, *coll, oid),
+        _ => false,
+    })
+}
+
+/// The same as [`space_needed`] for a piece of an object. A later piece writes the attributes of the first one again.
 pub(crate) fn space_for_push(push: &PushOp) -> u64 {
     let attrs = pairs_bytes(&push.attrset) + push.omap_header.len() as u64;
     let metadata = attrs + pairs_bytes(&push.omap_entries);

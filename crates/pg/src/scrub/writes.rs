@@ -66,8 +66,8 @@ impl Primary {
         written.map(|_| None)
     }
 
-    /// Records digests. Returns the numbers of the writes. Objects that are in use or being recovered are skipped, because
-    /// the next scrub can do it.
+    /// Records digests. Returns the numbers of the writes. Objects that are in use, being recovered or too large for
+    /// a full disk are skipped, because the next scrub can do it.
     pub(super) fn record_digests(
         &mut self,
         pg: &mut PgCopy,
@@ -77,7 +77,9 @@ impl Primary {
         let mut writes = SortedSet::new();
         for DigestUpdate { soid, data, omap } in updates {
             let head = soid.head();
-            if [&soid, &head].into_iter().any(|o| self.missing_loc.needs(o).is_some()) {
+            if [&soid, &head].into_iter().any(|o| self.missing_loc.needs(o).is_some())
+                || !self.has_space_for_info(pg, env, &soid)
+            {
                 continue;
             }
             match self.write_internally(pg, env, &head, |op_env| ops::record_digests(op_env, &soid, data, omap)) {

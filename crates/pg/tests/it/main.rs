@@ -142,6 +142,13 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.send_op(primary, name, cluster::swap(old, &"x".repeat(100 << 10)));
             c.op_flags = 0;
         }
+        ["setxattr", name, "big"] => return op(c, primary, name, cluster::set_xattr(&"x".repeat(4 << 20))),
+        ["setxattr", name, value, "full_try"] => {
+            c.op_flags = types::osd_flag::FULL_TRY;
+            let answer = op(c, primary, name, cluster::set_xattr(value));
+            c.op_flags = 0;
+            return answer;
+        }
         // Whether the client has yet to read what it was sent.
         ["client_is_late", on] => c.client_is_late = *on == "on",
         ["send", "append", name, text] => {

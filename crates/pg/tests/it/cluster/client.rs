@@ -243,6 +243,11 @@ pub fn append(text: &str) -> Vec<OsdOp> {
     vec![OsdOp::extent(op::APPEND, 0, data.len() as u64, data)]
 }
 
+pub fn set_xattr(value: &str) -> Vec<OsdOp> {
+    let args = OpArgs::Xattr { name_len: 1, value_len: value.len() as u32, cmp_op: 0, cmp_mode: 0 };
+    vec![OsdOp::new(op::SETXATTR, args, Bytes::from(format!("x{value}")))]
+}
+
 pub fn set_keys(count: usize) -> Vec<OsdOp> {
     let pairs: Vec<(String, String)> = (0..count).map(|n| (format!("{n:08}"), n.to_string())).collect();
     vec![OsdOp { op: op::OMAPSETVALS, indata: denc::to_bytes(&pairs, 0), ..OsdOp::default() }]

@@ -25,7 +25,9 @@ use types::pool::PgMergeMeta;
 use types::{EntityAddr, EntityAddrVec, Epoch, GHObject, OsdId, PgId, PgPool, SNAP_HEAD, SpgId, UTime, Uuid, features};
 
 use client::COPY_TID;
-pub use client::{append, copy_from, get, list, put, remove, roll_back, set_keys, swap, take, watch, write_at};
+pub use client::{
+    append, copy_from, get, list, put, remove, roll_back, set_keys, set_xattr, swap, take, watch, write_at,
+};
 
 pub const POOL: i64 = 1;
 
