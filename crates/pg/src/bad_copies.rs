@@ -87,16 +87,19 @@ impl Primary {
         pg.actingset().into_iter().filter(has_it).collect()
     }
 
-    /// Whether our copy is [flawed](PgCopy::is_flawed), while another member may have a good one. Nobody must get ours
+    /// Whether our copy is [flawed](PgCopy::is_flawed), while another OSD may have a good one. Nobody must get ours
     /// then: the members with a good one may leave the PG afterwards.
     pub(crate) fn has_replaceable_flaw(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
-        pg.is_flawed(env.store, soid) && self.may_replace_own_copy(pg, soid)
+        let version = || pg.stored_version(env.store, soid).ok().flatten().unwrap_or_default();
+        pg.is_flawed(env.store, soid) && self.may_replace_own_copy(pg, soid, version())
     }
 
-    /// Whether another member has a copy that has not been tried in place of ours.
-    pub(crate) fn may_replace_own_copy(&self, pg: &PgCopy, soid: &HObject) -> bool {
+    /// Whether another OSD may have a copy that has not been tried in place of ours.
+    pub(crate) fn may_replace_own_copy(&self, pg: &PgCopy, soid: &HObject, version: EVersion) -> bool {
         let repairs = &self.scrub.repairs;
-        !repairs.is_repairing(soid) && !repairs.is_unrecoverable(soid) && !self.others_with(pg, soid).is_empty()
+        let has_source =
+            || !self.others_with(pg, soid).is_empty() || !self.outsiders_with(pg, soid, version).is_empty();
+        !repairs.is_repairing(soid) && !repairs.is_unrecoverable(soid) && has_source()
     }
 
     /// Our copy cannot be read. Treats it as missing if another OSD may have a good one; false if there is none.

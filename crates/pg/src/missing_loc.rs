@@ -25,6 +25,8 @@ struct Needed {
     locations: SortedSet<OsdId>,
     /// Copies that turned out not to hold it.
     ruled_out: SortedSet<OsdId>,
+    /// Copies that contradict their digests. They are the last resort.
+    doubtful: SortedSet<OsdId>,
     /// An operator wants it reverted unless one of them can send it after all.
     revert_if_unfound: bool,
 }
@@ -147,6 +149,22 @@ impl MissingLoc {
             self.counts.change(object, |object| object.locations.remove(&osd));
             object.ruled_out.insert(osd);
         }
+    }
+
+    /// A copy turned out to contradict its digests.
+    pub fn doubt_location(&mut self, soid: &HObject, osd: OsdId) {
+        if let Some(object) = self.objects.get_mut(soid) {
+            object.doubtful.insert(osd);
+        }
+    }
+
+    /// The locations of an object against which there is no such doubt.
+    pub fn trusted_locations(&self, soid: &HObject) -> impl Iterator<Item = OsdId> {
+        self.objects
+            .get(soid)
+            .into_iter()
+            .flat_map(|o| o.locations.iter().filter(|osd| !o.doubtful.contains(osd)))
+            .copied()
     }
 
     /// No copy in the acting set lacks it any longer.

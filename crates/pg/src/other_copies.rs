@@ -59,14 +59,18 @@ impl Primary {
         pg.stat_changed(env);
     }
 
-    /// The known copies outside of the acting set that may have this version of an object, and were not asked yet.
+    /// The copies outside of the acting set that may have this version of an object, and were not asked yet. They need not have
+    /// told what they lack.
     pub(crate) fn outsiders_with(&self, pg: &PgCopy, soid: &HObject, version: EVersion) -> Vec<OsdId> {
-        let members = pg.actingset();
-        let outsiders = self
-            .peers
-            .known_copies(pg)
-            .filter(|(osd, ..)| !members.contains(osd) && !self.missing_loc.is_ruled_out(soid, *osd));
-        outsiders.filter(|(_, info, missing)| may_hold(pg, info, missing, soid, version)).map(|(osd, ..)| osd).collect()
+        let (members, nothing) = (pg.actingset(), Missing::default());
+        let may_have = |(osd, info): &(&OsdId, &PgInfo)| {
+            let is_there = **osd != pg.whoami && pg.map.is_up(**osd) && !self.peers.purged.contains(osd);
+            is_there
+                && !members.contains(osd)
+                && !self.missing_loc.is_ruled_out(soid, **osd)
+                && may_hold(pg, info, self.peers.missing.get(osd).unwrap_or(&nothing), soid, version)
+        };
+        self.peers.info.iter().filter(may_have).map(|(osd, _)| *osd).collect()
     }
 
     /// The version of an object on an OSD that has missed the write `need`, if the log tells.

@@ -16,7 +16,7 @@ use messages::{MOSDPGPush, Message, ObjectRecoveryInfo, ObjectRecoveryProgress, 
 use node::{Level, Token};
 use os::{Access, AccessKind, Coll, ReadError, TxOp};
 use sorted::SortedMap;
-use types::{GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet, object_flag, op_flag};
+use types::{EVersion, GHObject, HObject, IntervalSet, ObjectInfo, OsdId, PgShard, SnapSet, object_flag, op_flag};
 
 use super::digests::Digests;
 use super::piece_reads::{Part, PieceReads, ranges_to_read};
@@ -113,7 +113,7 @@ pub(crate) enum PieceState {
     /// Sent with this number; the receiver will then be this far.
     Sent(u64, ObjectRecoveryProgress, Option<Digests>),
     /// It was the last one, and is not sent because our copy contradicts its digests.
-    WrongDigest,
+    WrongDigest(EVersion),
     /// It was read for ourselves, so it is not sent.
     Own(Box<PushOp>),
     /// We cannot read it. A pull gets this answer.
@@ -132,7 +132,7 @@ impl PieceState {
     pub fn into_unsent(self) -> Option<PushOp> {
         match self {
             Self::Own(push) | Self::Failed(push) => Some(*push),
-            Self::Reading | Self::Sent(..) | Self::WrongDigest => None,
+            Self::Reading | Self::Sent(..) | Self::WrongDigest(_) => None,
         }
     }
 }
@@ -235,7 +235,7 @@ impl PgCopy {
                 if let Some(Err(e)) = digests.as_mut().map(|digests| digests.add(&push)) {
                     let text = format!("{} cannot recover {} from osd.{}: {e}", self.id.pgid, push.soid, self.whoami);
                     env.cluster_log(Level::Error, text);
-                    return PieceState::WrongDigest;
+                    return PieceState::WrongDigest(push.version);
                 }
                 let number = self.send_push(env, piece.to, push, piece.is_repair);
                 PieceState::Sent(number, progress, digests)

@@ -30,6 +30,17 @@ pub(crate) enum Reuse {
     Nothing,
 }
 
+/// What becomes of a pulled copy that contradicts its digests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum WrongCopy {
+    /// There is no better one, or an operator chose it.
+    Taken,
+    /// The other sources are tried first.
+    LastResort,
+    /// Ours is no worse.
+    Refused,
+}
+
 impl Primary {
     /// Fetches an object from another copy.
     pub(crate) fn start_pull(
@@ -40,7 +51,10 @@ impl Primary {
         need: EVersion,
         reuse: Reuse,
     ) -> bool {
-        let sources: Vec<OsdId> = self.missing_loc.locations(soid).filter(|o| *o != pg.whoami).collect();
+        let mut sources: Vec<OsdId> = self.missing_loc.trusted_locations(soid).filter(|o| *o != pg.whoami).collect();
+        if sources.is_empty() {
+            sources.extend(self.missing_loc.locations(soid).filter(|o| *o != pg.whoami));
+        }
         // Spread the load over the sources, deterministically.
         let Some(from) = sources.get(soid.hash as usize % sources.len().max(1)).copied() else { return false };
         // A source that lacks the object itself holds the version that it was reverted to.
@@ -112,7 +126,7 @@ impl Primary {
                 push.recovery_info.ss = ours;
             }
         }
-        let needs_right_digests = self.needs_right_digests(pg, from, &soid);
+        let if_wrong = self.on_wrong_digest(pg, from, &soid);
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         // A repeated pull has two answers, and the second one may come during a later pull.
         let is_other_version = !transfer.info.version.is_zero() && push.version != transfer.info.version;
@@ -126,10 +140,13 @@ impl Primary {
             return;
         }
         if let Some(Err(e)) = transfer.digests.as_mut().map(|digests| digests.add(&push))
-            && needs_right_digests
+            && if_wrong != WrongCopy::Taken
         {
             env.cluster_log(Level::Error, format!("{} cannot recover {soid} from osd.{from}: {e}", pg.id.pgid));
-            return self.pull_failed(pg, env, &soid, from);
+            return match if_wrong {
+                WrongCopy::LastResort => self.pull_elsewhere(pg, env, &soid, from, need),
+                _ => self.pull_failed(pg, env, &soid, from),
+            };
         }
         transfer.progress = push.after_progress.clone();
         if push.before_progress.first {
@@ -183,14 +200,24 @@ impl Primary {
         }
     }
 
-    /// Whether to refuse a copy that contradicts its digests. It is better than none, but not better than ours with that flaw.
-    fn needs_right_digests(&mut self, pg: &PgCopy, from: OsdId, soid: &HObject) -> bool {
-        let is_chosen = self.scrub.repairs.in_progress(soid).is_some_and(|repair| repair.chosen.is_some());
-        !is_chosen && (self.has_other_source(pg, from, soid) || self.scrub.repairs.replaces_wrong_digest(soid))
-    }
-
     fn has_other_source(&self, pg: &PgCopy, besides: OsdId, soid: &HObject) -> bool {
         self.missing_loc.locations(soid).any(|o| o != besides && o != pg.whoami)
+    }
+
+    fn on_wrong_digest(&mut self, pg: &PgCopy, from: OsdId, soid: &HObject) -> WrongCopy {
+        match self.scrub.repairs.in_progress(soid) {
+            Some(repair) if repair.chosen.is_some() => WrongCopy::Taken,
+            Some(repair) if repair.is_readable => WrongCopy::Refused,
+            _ if self.missing_loc.trusted_locations(soid).any(|o| o != from && o != pg.whoami) => WrongCopy::LastResort,
+            _ => WrongCopy::Taken,
+        }
+    }
+
+    /// Starts again with another source than the one whose copy contradicts its digests.
+    fn pull_elsewhere(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, from: OsdId, need: EVersion) {
+        self.stop_transfer(pg, soid);
+        self.missing_loc.doubt_location(soid, from);
+        self.start_pull(pg, env, soid, need, Reuse::Nothing);
     }
 
     /// The last piece of a pulled object is in the transaction under way.

@@ -50,10 +50,7 @@ impl Primary {
                     (t.awaited, t.progress, t.digests) = (number, progress, digests);
                 }
             }
-            PieceState::WrongDigest => {
-                self.scrub.repairs.note_wrong_digest(soid);
-                self.source_failed(pg, env, soid);
-            }
+            PieceState::WrongDigest(version) => self.source_is_wrong(pg, env, soid, version),
             PieceState::Own(answer) => self.salvage_answered(env, to, *answer),
             PieceState::Failed(answer) if to == pg.whoami => self.salvage_answered(env, to, *answer),
             PieceState::Failed(_) => self.source_failed(pg, env, soid),
@@ -77,6 +74,17 @@ impl Primary {
             }
         }
         self.give_up(pg, env, soid);
+    }
+
+    /// Our copy contradicts its digests. It is sent after all if the other copies have gone meanwhile.
+    fn source_is_wrong(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, version: EVersion) {
+        self.stop_transfer(pg, soid);
+        self.replace_wrong_copy(pg, env, soid, version);
+        if self.scrub.repairs.is_repairing(soid) {
+            self.give_up(pg, env, soid);
+        } else if self.start_pushes(pg, env, soid) != Pushes::Started {
+            self.source_failed(pg, env, soid);
+        }
     }
 
     /// A replica lacks an old copy or a clone whose data we left out of a push: it gets that data, too.
@@ -135,7 +143,8 @@ impl Primary {
         }
         let progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };
         let family = pg.family(env, soid);
-        let is_checked = self.may_replace_own_copy(pg, soid) && !self.scrub.repairs.had_wrong_digest(soid);
+        let is_checked = self.may_replace_own_copy(pg, soid, info.version)
+            && !self.scrub.repairs.had_wrong_digest(soid, info.version);
         let digests = is_checked.then(Digests::default);
         let all: SortedMap<OsdId, Transfer> = replicas
             .into_iter()

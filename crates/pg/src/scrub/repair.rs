@@ -121,9 +121,11 @@ impl Primary {
     }
 
     /// The interval has ended, and with it the knowledge of which copies were chosen. Ours that were to be replaced count as
-    /// present again. Otherwise recovery would fetch any other, and the two would outvote the chosen one.
+    /// present again. Otherwise recovery would fetch any other, and the two would outvote the chosen one. The same
+    /// holds for those that are [readable](Repair::is_readable): another copy may be worse, or none may be left.
     pub(crate) fn abandon_choices(&self, pg: &mut PgCopy) {
-        self.scrub.repairs.choices_in_progress().for_each(|soid| pg.missing.remove(soid));
+        let repairs = &self.scrub.repairs;
+        repairs.choices_in_progress().chain(repairs.readable_in_progress()).for_each(|soid| pg.missing.remove(soid));
     }
 
     // --- called by recovery
@@ -157,24 +159,24 @@ impl Primary {
                 self.missing_loc.add_location(soid, osd);
             }
         }
-        let has_wrong_digest = self.scrub.repairs.had_wrong_digest(soid);
         let Some(repair) = self.scrub.repairs.in_progress(soid) else { return };
         if !self.missing_loc.is_unfound(soid) {
             let need = pg.missing.get(soid).map(|item| item.need);
             if need.is_some_and(|need| self.start_pull(pg, env, soid, need, Reuse::Repaired)) {
                 return;
             }
-        } else if has_wrong_digest {
-            // It is better than none.
-            return self.cancel_repair(pg, env, soid, "no other copy is intact");
+        } else if repair.is_readable {
+            self.cancel_repair(pg, env, soid, "no other copy is intact");
+            return self.scrub.repairs.set_unrecoverable(soid, false);
         } else if !repair.copies.is_delete {
             let (bad, version) = (repair.copies.bad.clone(), repair.copies.version);
-            if pg.missing.contains(soid) && pg.is_awaited(soid) && self.may_be_elsewhere(pg, version) {
+            // A flawed copy is better than none.
+            let is_lost = !pg.is_flawed(env.store, soid);
+            if is_lost && pg.missing.contains(soid) && pg.is_awaited(soid) && self.may_be_elsewhere(pg, version) {
                 self.scrub.repairs.take(soid);
                 return self.look_elsewhere(pg, env);
             }
-            // A flawed copy is better than none.
-            if self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) && !pg.is_flawed(env.store, soid) {
+            if is_lost && self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) {
                 // Another member needs the object for recovery, and nobody has it: it is unfound.
                 self.scrub.repairs.take(soid);
                 return;
@@ -198,6 +200,27 @@ impl Primary {
         let copies = BadCopies { soid: soid.clone(), bad: vec![pg.whoami], good, version, is_delete: false };
         self.scrub.repairs.started(Repair::of_unreadable(copies, pg.info.last_update));
         self.fetch_copy(pg, env, soid, version)
+    }
+
+    /// Our copy contradicts its digests. Looks for an intact one before it is sent to anybody.
+    pub(crate) fn replace_wrong_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, version: EVersion) {
+        self.scrub.repairs.note_wrong_digest(soid, version);
+        if self.may_replace_own_copy(pg, soid, version) {
+            self.repair_own_copy(pg, env, soid);
+            if let Some(repair) = self.scrub.repairs.in_progress(soid) {
+                repair.is_readable = true;
+                // See `abandon_choices`.
+                pg.missing.keep_in_memory(soid);
+            }
+        }
+    }
+
+    /// Goes on with those of these repairs whose source has gone down.
+    pub(crate) fn resume_readable_repairs(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        let fetched = self.scrub.repairs.readable_in_progress().filter(|soid| pg.missing.contains(soid));
+        for soid in fetched.cloned().collect::<Vec<_>>() {
+            self.repair_stalled(pg, env, &soid);
+        }
     }
 
     /// Our copy was to replace others and could not be read. Returns whether another good copy replaces it first.

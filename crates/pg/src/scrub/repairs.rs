@@ -49,6 +49,8 @@ pub(crate) struct Repair {
     pub chosen: Option<ChosenCopy>,
     /// The snapset of a chosen head, until its overlap with the newest clone has been cleared.
     pub chosen_snapset: Option<SnapSet>,
+    /// Our copy only contradicts its digests. It stays, unless an intact one arrives within this interval.
+    pub is_readable: bool,
 }
 
 /// What to do with a repair, given the log.
@@ -83,12 +85,14 @@ impl Repair {
             misled,
             chosen: None,
             chosen_snapset: None,
+            is_readable: false,
         })
     }
 
     /// The repair of copies that no scrub has counted, such as one that could not be read for a client or for recovery.
     pub fn of_unreadable(copies: BadCopies, last_update: EVersion) -> Self {
-        Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen: None, chosen_snapset: None }
+        let (chosen, chosen_snapset) = (None, None);
+        Self { copies, shallow: 0, deep: 0, last_update, misled: false, chosen, chosen_snapset, is_readable: false }
     }
 
     /// Checks whether the repair is still valid, and updates the version that the good copies have by now.
@@ -138,8 +142,8 @@ pub(crate) struct Repairs {
     next_start: Option<Duration>,
     /// Objects without a readable copy. They are not tried again in this interval.
     unrecoverable: BTreeSet<HObject>,
-    /// Objects of which our copy contradicted its digests when it was to be sent. Each is replaced for that only once.
-    wrong_digests: BTreeSet<HObject>,
+    /// The versions in which our copies contradicted their digests when they were to be sent. Each is replaced only once.
+    wrong_digests: BTreeMap<HObject, EVersion>,
     /// Copies of ours that were unreadable: when last, and how often in a row. Each version counts by itself, because a
     /// rollback can bring an old bad block back.
     unreadable: BTreeMap<(HObject, EVersion), (Duration, u32)>,
@@ -169,17 +173,17 @@ impl Repairs {
         self.unrecoverable.iter()
     }
 
-    pub fn note_wrong_digest(&mut self, soid: &HObject) {
-        self.wrong_digests.insert(soid.clone());
+    pub fn note_wrong_digest(&mut self, soid: &HObject, version: EVersion) {
+        self.wrong_digests.insert(soid.clone(), version);
     }
 
-    pub fn had_wrong_digest(&self, soid: &HObject) -> bool {
-        self.wrong_digests.contains(soid)
+    pub fn had_wrong_digest(&self, soid: &HObject, version: EVersion) -> bool {
+        self.wrong_digests.get(soid) == Some(&version)
     }
 
-    /// Whether our copy is being replaced, though it can be read.
-    pub fn replaces_wrong_digest(&self, soid: &HObject) -> bool {
-        self.is_repairing(soid) && self.had_wrong_digest(soid)
+    /// The objects for which [`Repair::is_readable`] holds.
+    pub fn readable_in_progress(&self) -> impl Iterator<Item = &HObject> {
+        self.in_progress.iter().filter(|(_, repair)| repair.is_readable).map(|(soid, _)| soid)
     }
 
     pub fn is_repairing(&self, soid: &HObject) -> bool {
