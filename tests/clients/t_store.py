@@ -302,3 +302,29 @@ def an_import_shares_the_data_of_clones_and_leaves_a_full_osd_as_it_was(t):
         c.store('fsck', 0)
         c.start('osd.0')
         assert c.get(pools[0][0], 'o4') == data
+
+
+@test
+def a_pg_is_exported_as_it_was_before_a_damaged_batch_of_the_log(t):
+    with Lab(t.binary, ['--set', 'mon_allow_pool_size_one=true']) as c, tempfile.TemporaryDirectory() as d:
+        c.pool('p', pgs=1, size=1, min_size=1)
+        data = {name: os.urandom(8192) for name in ('before', 'damaged', 'after')}
+        for name in data:
+            c.put('p', name, data[name])
+        pgid, (osd,) = c.where('p', 'before')
+        spare, file = (osd + 1) % 3, os.path.join(d, 'pg')
+        c.kill('osd.%d' % osd)
+        with open(os.path.join(c.dir, 'osd.%d' % osd, 'store', 'wal'), 'r+b') as wal:
+            wal.seek(wal.read().index(data['damaged'][100:200]))
+            wal.write(bytes(100))
+        one_line(c.store('export', osd, pgid, file, rc=1), 'the log is damaged', '--skip-unreadable')
+        one_line(c.store('export', osd, pgid, file, '--skip-unreadable'), 'lacks the newest writes')
+        c.ceph('tell', 'osd.%d' % spare, 'get_latest_osdmap')
+        c.stop('osd.%d' % spare)
+        c.store('import', spare, file)
+        c.start('osd.%d' % spare)
+        c.wait('the OSD to be down', lambda: not c.json('osd', 'dump')['osds'][osd]['up'])
+        c.ceph('osd', 'out', osd)
+        c.ceph('osd', 'lost', osd, '--yes-i-really-mean-it')
+        assert c.get('p', 'before') == data['before']
+        assert c.rados('-p', 'p', 'ls').text.split() == ['before']
