@@ -82,7 +82,7 @@ impl Primary {
     }
 
     /// The other members that should have an object.
-    fn others_with(&self, pg: &PgCopy, soid: &HObject) -> Vec<OsdId> {
+    pub(crate) fn others_with(&self, pg: &PgCopy, soid: &HObject) -> Vec<OsdId> {
         let has_it = |o: &OsdId| *o != pg.whoami && self.peers.missing.get(o).is_none_or(|m| !m.contains(soid));
         pg.actingset().into_iter().filter(has_it).collect()
     }

@@ -25,7 +25,7 @@ struct Needed {
     locations: SortedSet<OsdId>,
     /// Copies that turned out not to hold it.
     ruled_out: SortedSet<OsdId>,
-    /// Copies that contradict their digests. They are the last resort.
+    /// Copies that can be read, but have a flaw such as a wrong digest. They are the last resort.
     doubtful: SortedSet<OsdId>,
     /// An operator wants it reverted unless one of them can send it after all.
     revert_if_unfound: bool,
@@ -151,7 +151,7 @@ impl MissingLoc {
         }
     }
 
-    /// A copy turned out to contradict its digests.
+    /// A copy turned out to have a flaw.
     pub fn doubt_location(&mut self, soid: &HObject, osd: OsdId) {
         if let Some(object) = self.objects.get_mut(soid) {
             object.doubtful.insert(osd);

@@ -60,12 +60,13 @@ impl Primary {
     }
 
     /// The copies outside of the acting set that may have this version of an object, and were not asked yet. They need not have
-    /// told what they lack.
+    /// told what they lack, unless the version is unknown: then they could send a write that was rolled back.
     pub(crate) fn outsiders_with(&self, pg: &PgCopy, soid: &HObject, version: EVersion) -> Vec<OsdId> {
         let (members, nothing) = (pg.actingset(), Missing::default());
         let may_have = |(osd, info): &(&OsdId, &PgInfo)| {
             let is_there = **osd != pg.whoami && pg.map.is_up(**osd) && !self.peers.purged.contains(osd);
             is_there
+                && (!version.is_zero() || self.peers.missing.contains_key(osd))
                 && !members.contains(osd)
                 && !self.missing_loc.is_ruled_out(soid, **osd)
                 && may_hold(pg, info, self.peers.missing.get(osd).unwrap_or(&nothing), soid, version)

@@ -7,7 +7,7 @@ use messages::{MOSDPGPull, MOSDPGPush, ObjectRecoveryInfo, ObjectRecoveryProgres
 use node::Level;
 use types::{EVersion, HObject, IntervalSet, LogEntry, OsdId, PgInfo, PgShard};
 
-use super::digests::Digests;
+use super::digests::{Digests, WrongDigest};
 use super::piece::{Piece, PieceState, Transfer, has_sound_attrs, is_sane};
 use crate::awaited::Direction;
 use crate::copy::{OnCommit, PgCopy};
@@ -28,17 +28,6 @@ pub(crate) enum Reuse {
     /// Our copy is bad, and so may be the blocks that its family shares with it: only that of clones that were just repaired.
     Repaired,
     Nothing,
-}
-
-/// What becomes of a pulled copy that contradicts its digests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WrongCopy {
-    /// There is no better one, or an operator chose it.
-    Taken,
-    /// The other sources are tried first.
-    LastResort,
-    /// Ours is no worse.
-    Refused,
 }
 
 impl Primary {
@@ -126,7 +115,6 @@ impl Primary {
                 push.recovery_info.ss = ours;
             }
         }
-        let if_wrong = self.on_wrong_digest(pg, from, &soid);
         let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         // A repeated pull has two answers, and the second one may come during a later pull.
         let is_other_version = !transfer.info.version.is_zero() && push.version != transfer.info.version;
@@ -139,15 +127,11 @@ impl Primary {
         if !provides_all(&push.recovery_info, &transfer.info) {
             return;
         }
-        if let Some(Err(e)) = transfer.digests.as_mut().map(|digests| digests.add(&push))
-            && if_wrong != WrongCopy::Taken
-        {
-            env.cluster_log(Level::Error, format!("{} cannot recover {soid} from osd.{from}: {e}", pg.id.pgid));
-            return match if_wrong {
-                WrongCopy::LastResort => self.pull_elsewhere(pg, env, &soid, from, need),
-                _ => self.pull_failed(pg, env, &soid, from),
-            };
+        let wrong_digest = transfer.digests.as_mut().and_then(|digests| digests.add(&push).err());
+        if self.tries_other_source(pg, env, from, &push, wrong_digest) {
+            return;
         }
+        let Some(transfer) = self.recovery.pulled_from(&soid, from) else { return };
         transfer.progress = push.after_progress.clone();
         if push.before_progress.first {
             // If we know the family, we decided ourselves what to take from it. The source may add to that.
@@ -180,6 +164,9 @@ impl Primary {
             return;
         }
         if pg.write_piece(push, &next.info) {
+            if let Some(repair) = self.scrub.repairs.in_progress(&soid).filter(|r| !r.copies.good.contains(&from)) {
+                repair.copies.good.push(from);
+            }
             self.pulled(pg, &soid, version, bytes);
             env.tracker.count_recovered(bytes);
         } else {
@@ -196,28 +183,46 @@ impl Primary {
         let has_wrong_size = push.recovery_info.size != push.recovery_info.oi.size;
         match self.scrub.repairs.in_progress(&push.soid) {
             Some(repair) => !has_sound_attrs(push) || has_wrong_size && repair.chosen.is_none(),
-            None => (has_wrong_size || !has_sound_attrs(push)) && self.has_other_source(pg, from, &push.soid),
+            None => has_flaw(push) && self.missing_loc.locations(&push.soid).any(|o| o != from && o != pg.whoami),
         }
     }
 
-    fn has_other_source(&self, pg: &PgCopy, besides: OsdId, soid: &HObject) -> bool {
-        self.missing_loc.locations(soid).any(|o| o != besides && o != pg.whoami)
-    }
-
-    fn on_wrong_digest(&mut self, pg: &PgCopy, from: OsdId, soid: &HObject) -> WrongCopy {
-        match self.scrub.repairs.in_progress(soid) {
-            Some(repair) if repair.chosen.is_some() => WrongCopy::Taken,
-            Some(repair) if repair.is_readable => WrongCopy::Refused,
-            _ if self.missing_loc.trusted_locations(soid).any(|o| o != from && o != pg.whoami) => WrongCopy::LastResort,
-            _ => WrongCopy::Taken,
+    /// Starts again with another source, if this piece shows a flaw and another OSD may have a better copy. This one stays as
+    /// the last resort, unless ours is no worse.
+    fn tries_other_source(
+        &mut self,
+        pg: &mut PgCopy,
+        env: &mut Env,
+        from: OsdId,
+        push: &PushOp,
+        wrong_digest: Option<WrongDigest>,
+    ) -> bool {
+        let (soid, repair) = (&push.soid, self.scrub.repairs.in_progress(&push.soid));
+        let is_flawed = wrong_digest.is_some() || push.before_progress.first && has_flaw(push);
+        if !is_flawed || repair.as_ref().is_some_and(|repair| repair.chosen.is_some()) {
+            return false;
         }
-    }
-
-    /// Starts again with another source than the one whose copy contradicts its digests.
-    fn pull_elsewhere(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, from: OsdId, need: EVersion) {
-        self.stop_transfer(pg, soid);
-        self.missing_loc.doubt_location(soid, from);
-        self.start_pull(pg, env, soid, need, Reuse::Nothing);
+        let keeps_ours = repair.is_some_and(|repair| repair.is_readable);
+        let need = pg.missing.get(soid).map(|item| item.need).unwrap_or_default();
+        for osd in self.outsiders_with(pg, soid, need) {
+            self.missing_loc.add_location(soid, osd);
+        }
+        if !keeps_ours && !self.missing_loc.trusted_locations(soid).any(|o| o != from && o != pg.whoami) {
+            return false;
+        }
+        let why = wrong_digest.map_or_else(|| "its size or its attributes are wrong".to_owned(), |e| e.to_string());
+        env.cluster_log(Level::Error, format!("{} cannot recover {soid} from osd.{from}: {why}", pg.id.pgid));
+        if let Some(repair) = self.scrub.repairs.in_progress(soid) {
+            repair.copies.good.retain(|osd| *osd != from);
+        }
+        if keeps_ours {
+            self.pull_failed(pg, env, soid, from);
+        } else {
+            self.stop_transfer(pg, soid);
+            self.missing_loc.doubt_location(soid, from);
+            self.start_pull(pg, env, soid, need, Reuse::Nothing);
+        }
+        true
     }
 
     /// The last piece of a pulled object is in the transaction under way.
@@ -300,4 +305,9 @@ impl Replica {
             pg.send_push(env, to, refusal, false);
         }
     }
+}
+
+/// Whether the first piece of an object shows a wrong size, or attributes that cannot be decoded.
+fn has_flaw(push: &PushOp) -> bool {
+    push.recovery_info.size != push.recovery_info.oi.size || !has_sound_attrs(push)
 }

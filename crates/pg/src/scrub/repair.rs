@@ -167,7 +167,8 @@ impl Primary {
             }
         } else if repair.is_readable {
             self.cancel_repair(pg, env, soid, "no other copy is intact");
-            return self.scrub.repairs.set_unrecoverable(soid, false);
+            // A wrong digest is remembered by itself, and does not keep clients from the object.
+            return self.scrub.repairs.set_unrecoverable(soid, pg.is_flawed(env.store, soid));
         } else if !repair.copies.is_delete {
             let (bad, version) = (repair.copies.bad.clone(), repair.copies.version);
             // A flawed copy is better than none.
@@ -192,6 +193,8 @@ impl Primary {
         if self.scrub.repairs.is_repairing(soid) {
             return pg.missing.contains(soid) || self.repair_source(pg, env, soid);
         }
+        // No member can replace it then, and others may not have the object at all.
+        let stays = self.others_with(pg, soid).is_empty() && pg.is_flawed(env.store, soid);
         if self.scrub.repairs.is_unrecoverable(soid) || !self.lose_unreadable_copy(pg, env, soid) {
             return false;
         }
@@ -199,7 +202,18 @@ impl Primary {
         let good: Vec<OsdId> = self.missing_loc.locations(soid).filter(|o| *o != pg.whoami).collect();
         let copies = BadCopies { soid: soid.clone(), bad: vec![pg.whoami], good, version, is_delete: false };
         self.scrub.repairs.started(Repair::of_unreadable(copies, pg.info.last_update));
+        if stays {
+            self.keep_until_replaced(pg, soid);
+        }
         self.fetch_copy(pg, env, soid, version)
+    }
+
+    /// See [`Repair::is_readable`] and [`Self::abandon_choices`].
+    fn keep_until_replaced(&mut self, pg: &mut PgCopy, soid: &HObject) {
+        if let Some(repair) = self.scrub.repairs.in_progress(soid) {
+            repair.is_readable = true;
+            pg.missing.keep_in_memory(soid);
+        }
     }
 
     /// Our copy contradicts its digests. Looks for an intact one before it is sent to anybody.
@@ -207,11 +221,7 @@ impl Primary {
         self.scrub.repairs.note_wrong_digest(soid, version);
         if self.may_replace_own_copy(pg, soid, version) {
             self.repair_own_copy(pg, env, soid);
-            if let Some(repair) = self.scrub.repairs.in_progress(soid) {
-                repair.is_readable = true;
-                // See `abandon_choices`.
-                pg.missing.keep_in_memory(soid);
-            }
+            self.keep_until_replaced(pg, soid);
         }
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct Repair {
     pub chosen: Option<ChosenCopy>,
     /// The snapset of a chosen head, until its overlap with the newest clone has been cleared.
     pub chosen_snapset: Option<SnapSet>,
-    /// Our copy only contradicts its digests. It stays, unless an intact one arrives within this interval.
+    /// Our copy has a flaw, but can be sent. It stays, unless an intact one arrives within this interval.
     pub is_readable: bool,
 }
 
