@@ -6,11 +6,12 @@ use std::io::{self, Write};
 use bytes::Bytes;
 use denc::ByteStr;
 use os::{Coll, ObjectRead, ReadError};
-use sorted::SortedMap;
-use types::{EVersion, GHObject, LogEntry, SpgId};
+use sorted::{SortedMap, SortedSet};
+use types::{EVersion, GHObject, LogEntry, SnapId, SnapSet, SpgId};
 
 use super::format::{Frame, Head, ObjectHead, PIECE, Totals, Writer};
 use super::{for_each_object, stored_version};
+use crate::object::SS_ATTR;
 use crate::persist;
 use crate::pg::LoadError;
 use crate::snap_map::SnapMap;
@@ -95,13 +96,19 @@ impl<W: Write> Exporter<'_, W> {
         Ok(())
     }
 
+    /// A clone's snapshots according to its head. One bad block of the index has those of many intact clones.
+    fn snaps_in_head(&self, clone: &GHObject) -> Option<SortedSet<SnapId>> {
+        let raw = self.store.attr(self.coll, &clone.hobj.head().into(), SS_ATTR.as_bytes()).ok()??;
+        Some(denc::from_bytes::<SnapSet>(raw).ok()?.clone_snaps.get(&clone.hobj.snap)?.iter().copied().collect())
+    }
+
     fn read(&self, oid: &GHObject) -> Result<Vec<Frame>, ReadError> {
         let (store, coll) = (self.store, self.coll);
         let size = store.stat(coll, oid)?.map_or(0, |stat| stat.size);
         let attrs = store.attrs(coll, oid)?.unwrap_or_default();
         let omap_header = store.omap_header(coll, oid)?;
         let snaps = match oid.hobj.is_snap() {
-            true => SnapMap::default().current(store, &oid.hobj)?,
+            true => SnapMap::default().current(store, &oid.hobj).or_else(|e| self.snaps_in_head(oid).ok_or(e))?,
             false => Default::default(),
         };
         let mut frames = vec![Frame::Object(ObjectHead { oid: oid.clone(), size, attrs, omap_header, snaps })];

@@ -165,6 +165,19 @@ fn an_object_that_could_not_be_exported_is_in_the_missing_set_of_the_import() {
 }
 
 #[test]
+fn a_clone_is_exported_although_the_index_of_clones_is_unreadable() {
+    let mut store = a_pg();
+    let set = types::SnapSet { clone_snaps: [(5, vec![5, 4])].into(), ..Default::default() };
+    let attrs = [("snapset".into(), denc::to_bytes(&set, features::ALL))].into();
+    let ops = vec![TxOp::SetAttrs { coll: coll(), oid: oid("a", SNAP_HEAD), attrs }];
+    store.apply(&Transaction { ops }).expect("a sound transaction");
+    let (intact, _) = exported(&store);
+    let (index, _) = store.list(Coll::Meta, &GHObject::min(), 1).expect("it can be read");
+    store.make_omap_unreadable(Coll::Meta, &index[0]).expect("it is there");
+    assert!(exported(&store).0 == intact);
+}
+
+#[test]
 fn an_object_that_lacked_a_later_write_at_the_export_lacks_it_after_the_import() {
     let (mut store, big) = (a_pg(), oid("big", SNAP_HEAD));
     let persist::Stored { info, past, mut log, mut missing, epoch, .. } =
