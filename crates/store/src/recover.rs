@@ -14,7 +14,7 @@ use crate::data_label;
 use crate::device::{Access, Devices};
 use crate::key;
 use crate::key_filter::KeyFilter;
-use crate::kv::{KvBase, Table};
+use crate::kv::{KvBase, KvError, Table};
 use crate::onode::{BLOCK, Chunk, Onode, parse_chunk_key};
 use crate::overlay::{Layers, Overlay};
 use crate::owners::{GROUP, Owners, parse_group_key, place};
@@ -188,8 +188,10 @@ pub fn find_blocks(devices: &Devices, layers: &Layers, size: u64) -> Result<Clai
             return Ok(counted);
         }
     };
-    if cfg!(debug_assertions) {
-        let counted = claim_blocks(layers, size)?;
+    // Damaged rows keep no release from opening the store either.
+    let counted = cfg!(debug_assertions).then(|| claim_blocks(layers, size));
+    if let Some(counted) = counted.filter(|counted| !matches!(counted, Err(OpenError::Kv(KvError::Damaged(_))))) {
+        let counted = counted?;
         let mut stored = used.clone();
         stored.insert(0);
         assert!(*counted.alloc.bitmap() == stored, "the checkpoint has the blocks of all objects");

@@ -48,7 +48,7 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
         Err(OpenError::Io(e)) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
         Err(e) => Repaired {
             repaired: Vec::new(),
-            unrepaired: vec![(e.to_string(), advice(Remedy::None, &disk, raw::is_linked(dir)))],
+            unrepaired: vec![(e.to_string(), advice(Remedy::None, &superblock, &disk, raw::is_linked(dir)))],
         },
     };
     done.repaired.splice(0..0, restored);
@@ -71,7 +71,7 @@ fn repair_files(devices: &Devices, superblock: &Superblock, disk: &str, dry_run:
     let opens = !cannot.iter().any(|f| f.1 == Remedy::None);
     let mut done = Repaired::default();
     let is_raw = devices.layout.is_raw();
-    done.unrepaired.extend(cannot.iter().map(|f| (f.to_string(), advice(f.1, disk, is_raw))));
+    done.unrepaired.extend(cannot.iter().map(|f| (f.to_string(), advice(f.1, superblock, disk, is_raw))));
     if !opens {
         let why = "not repaired, since the store does not open".to_owned();
         done.unrepaired.extend(can.into_iter().map(|f| (f.to_string(), why.clone())));
@@ -167,7 +167,13 @@ fn count_owners(layers: &Layers, size: u64) -> Result<BTreeMap<u32, Owners>, KvE
 }
 
 /// Advice on what the store cannot repair.
-fn advice(remedy: Remedy, disk: &str, is_raw: bool) -> String {
+fn advice(remedy: Remedy, superblock: &Superblock, disk: &str, is_raw: bool) -> String {
+    if let Some(mon) = superblock.meta.get("daemon").filter(|daemon| daemon.starts_with("mon.")) {
+        return format!(
+            "start {mon}, which may not need this; if it does, replace it: `spirula rm-mon {mon}`, then `spirula add-mon`; \
+             if there is no other monitor, see `spirula mon rebuild --help`"
+        );
+    }
     match remedy {
         Remedy::OtherCopy => {
             "start the OSD: `ceph pg deep-scrub PG` finds the damage, and `ceph pg repair PG` (or a client's \
@@ -177,7 +183,7 @@ fn advice(remedy: Remedy, disk: &str, is_raw: bool) -> String {
         Remedy::OwnObject => {
             format!(
                 "start the OSD, which may not need this any more; if it does, {}",
-                advice(Remedy::None, disk, is_raw)
+                advice(Remedy::None, superblock, disk, is_raw)
             )
         }
         _ if is_raw => format!(
@@ -445,5 +451,12 @@ mod tests {
         drop(base);
         let found = fsck_files(&disk.devices(), &superblock());
         assert!(found.len() == 2 && found.iter().all(|f| f.0.ends_with("belongs to no collection")), "{found:?}");
+    }
+
+    #[test]
+    fn the_advice_for_a_monitor_does_not_speak_of_osds() {
+        let superblock = Superblock { meta: [("daemon".to_owned(), "mon.b".to_owned())].into(), ..superblock() };
+        let text = advice(Remedy::OwnObject, &superblock, "sim", false);
+        assert!(text.contains("spirula rm-mon mon.b") && !text.contains("OSD"), "{text}");
     }
 }

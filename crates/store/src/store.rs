@@ -125,6 +125,7 @@ pub struct Store {
     threads: Vec<JoinHandle<()>>,
     /// Empty, for the next transaction.
     spare_changes: Mutex<Option<Box<Changes>>>,
+    uuid: Uuid,
     meta: SortedMap<String, String>,
     _lock: Option<File>,
 }
@@ -382,6 +383,7 @@ impl Store {
             reader: Reader { shared },
             threads: Vec::new(),
             spare_changes: Mutex::default(),
+            uuid: superblock.uuid,
             meta: superblock.meta.clone(),
             _lock: None,
         })
@@ -390,6 +392,10 @@ impl Store {
     /// The maximum size, if the file system has that much space.
     pub fn size(&self) -> u64 {
         self.reader.shared.size
+    }
+
+    pub fn uuid(&self) -> Uuid {
+        self.uuid
     }
 
     /// The metadata given to [`Store::mkfs`].

@@ -62,3 +62,16 @@ fn a_damaged_log_leaves_the_transactions_before() {
     let refused = Store::open_read_only(&dir.0, Options::default()).map(drop);
     assert!(matches!(refused, Err(OpenError::Wal(e)) if e.spares_earlier_transactions()));
 }
+
+#[test]
+fn a_damaged_onode_hides_no_other_object() {
+    let dir = Dir::new("rescue-onode");
+    let set = |n, value| TxOp::SetAttrs { coll: COLL, oid: object(n), attrs: [("name".into(), value)].into() };
+    let (store, values) = store_with(&dir, set);
+    store.close().unwrap();
+    damage(&dir, "kv", &values[1]);
+
+    let store = Store::open_read_only(&dir.0, Options::default()).unwrap();
+    assert!(store.attr(COLL, &object(1), b"name").is_err());
+    assert_eq!(store.attr(COLL, &object(0), b"name").unwrap().unwrap(), values[0]);
+}
