@@ -227,15 +227,17 @@ impl State {
         self.osdmap.epoch == 0
     }
 
-    /// The full map of an epoch, encoded, if it is kept.
+    /// The full map of an epoch, encoded, if it is kept. One that cannot be read is made again.
     ///
     /// # Errors
     /// If the store cannot be read.
     pub fn full_map(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Option<Bytes>, ReadError> {
-        match self.full.get(&epoch) {
+        let full = |epoch| match self.full.get(&epoch) {
             Some(bytes) => Ok(Some(bytes.clone())),
             None => store.read(Coll::Meta, &full_object(epoch), 0, u64::MAX),
-        }
+        };
+        let rebuilt = || osdmap::rebuild_full(epoch, |at| full(at).ok()?, |at| self.inc_map(store, at).ok()?);
+        full(epoch).or_else(|e| rebuilt().map(Some).ok_or(e))
     }
 
     fn stored_full_map(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Bytes, LoadError> {
@@ -256,6 +258,12 @@ impl State {
             Some(bytes) => Ok(Some(bytes.clone())),
             None => store.read(Coll::Meta, &inc_object(epoch), 0, u64::MAX),
         }
+    }
+
+    /// The same for another monitor, which takes nothing else. If ours cannot be read, it gets one with the full map.
+    fn inc_for_monitor(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Bytes, LoadError> {
+        let substitute = || osdmap::incremental_with(self.full_map(store, epoch).ok()??);
+        self.inc_map(store, epoch).or_else(|e| substitute().map(Some).ok_or(e))?.ok_or(LoadError::MapMissing(epoch))
     }
 
     /// Applies a committed entry, and adds its effect to `txn`.
@@ -391,7 +399,7 @@ impl State {
         if with_maps && newest > 0 {
             e.blob(&self.stored_full_map(store, self.first_map)?);
             for epoch in self.first_map + 1..=newest {
-                e.blob(&self.inc_map(store, epoch)?.ok_or(LoadError::MapMissing(epoch))?);
+                e.blob(&self.inc_for_monitor(store, epoch)?);
             }
         }
         Ok(e.finish())

@@ -127,7 +127,13 @@ impl Mon {
         let mut next = first.max(self.state.first_map);
         if next == self.state.first_map && next < newest {
             // A full map needs its own message: if there are increments, too, the kernel client applies them first.
-            let m = self.maps_between(cx, next, next);
+            let mut m = self.maps_between(cx, next, next);
+            if m.maps.is_empty() {
+                // It cannot be read, and there is nothing to make it from. To the peer, it has been deleted.
+                next += 1;
+                m.oldest_map = next;
+                m.maps.extend(self.full(cx, next).map(|full| (next, full)));
+            }
             cx.send(conn, m);
             next += 1;
         }

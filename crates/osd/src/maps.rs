@@ -4,7 +4,7 @@
 //! few epochs behind. One transaction writes both and the superblock with the range of epochs. It is submitted before
 //! anything that depends on the map, and the store keeps the order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,8 +21,6 @@ const CACHE_MAX: usize = 64;
 const RECENT_MAX: usize = 16;
 /// The most incrementals in one message (Ceph: `osd_map_share_max_epochs`).
 const SHARE_MAX: u32 = 40;
-/// How many unreadable full maps in a row are made again.
-const REBUILT_MAX: u32 = 8;
 
 /// Why a map that was received or stored cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -79,17 +77,22 @@ pub(crate) fn read_whole(store: &dyn ObjectRead, oid: &GHObject) -> Result<Optio
 /// A full map. One that cannot be read is made again from the map before and its incremental: otherwise one bad block would keep
 /// the OSD from starting, and its PGs from being exported.
 pub(crate) fn read_full(store: &dyn ObjectRead, epoch: Epoch) -> Result<Option<Bytes>, MapError> {
-    read_whole(store, &full_object(epoch)).or_else(|e| rebuild_full(store, epoch).map(Some).ok_or(e))
+    let read = |oid| read_whole(store, &oid).ok().flatten();
+    let rebuilt = || osdmap::rebuild_full(epoch, |at| read(full_object(at)), |at| read(inc_object(at)));
+    read_whole(store, &full_object(epoch)).or_else(|e| rebuilt().map(Some).ok_or(e))
 }
 
-fn rebuild_full(store: &dyn ObjectRead, epoch: Epoch) -> Option<Bytes> {
-    let read = |oid| read_whole(store, &oid).ok().flatten();
-    let mut earlier = (epoch.saturating_sub(REBUILT_MAX)..epoch).rev();
-    let mut map = decode_map(earlier.find_map(|epoch| read(full_object(epoch)))?).ok()?;
-    for next in map.epoch + 1..=epoch {
-        map.apply(&Decoder::new(read(inc_object(next))?).get().ok()?).ok()?;
-    }
-    Some(map.encode_canonical())
+/// Makes the superblock again from the maps, of which the newest must know the OSD.
+fn rebuild_superblock(store: &dyn ObjectRead, osd_fsid: Uuid) -> Option<OsdSuperblock> {
+    let (objects, _) = store.list(Coll::Meta, &GHObject::min(), usize::MAX).ok()?;
+    let epoch_of = |oid: &GHObject| oid.hobj.oid.to_string_lossy().strip_prefix("osdmap.")?.parse().ok();
+    let epochs: BTreeSet<Epoch> = objects.iter().filter_map(epoch_of).collect();
+    let newest_map = *epochs.last()?;
+    // An import may have left single maps that are older.
+    let oldest_map = (1..=newest_map).rev().take_while(|epoch| epochs.contains(epoch)).last()?;
+    let map = Maps::read(store, newest_map).ok()?;
+    let new = Maps::mkfs(map.identify_osd(osd_fsid)?, map.fsid, osd_fsid).0.superblock;
+    Some(OsdSuperblock { oldest_map, newest_map, current_epoch: newest_map, ..new })
 }
 
 pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
@@ -98,17 +101,22 @@ pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
 }
 
 impl Maps {
-    /// Loads the superblock and the newest map; `None` if the store is empty.
+    /// Loads the superblock and the newest map; `None` if the store is empty. `osd_fsid` is the store's uuid, for the case that
+    /// the superblock cannot be read.
     ///
     /// # Errors
     /// If the store is damaged.
-    pub fn load(store: &dyn ObjectRead) -> Result<Option<Self>, MapError> {
+    pub fn load(store: &dyn ObjectRead, osd_fsid: Uuid) -> Result<Option<Self>, MapError> {
         if !store.collection_exists(Coll::Meta) {
             return Ok(None);
         }
-        let Some(raw) = read_whole(store, &superblock_object())? else { return Ok(None) };
-        let superblock: OsdSuperblock =
-            from_bytes(raw).map_err(|source| MapError::Decode { what: "the superblock".into(), source })?;
+        let superblock: OsdSuperblock = match read_whole(store, &superblock_object()) {
+            Ok(None) => return Ok(None),
+            Ok(Some(raw)) => {
+                from_bytes(raw).map_err(|source| MapError::Decode { what: "the superblock".into(), source })?
+            }
+            Err(e) => rebuild_superblock(store, osd_fsid).ok_or(e)?,
+        };
         let mut maps = Self { superblock, current: Arc::default(), cache: BTreeMap::new(), recent: BTreeMap::new() };
         if maps.superblock.current_epoch > 0 {
             maps.current = maps.get(store, maps.superblock.current_epoch)?;
@@ -347,9 +355,25 @@ mod tests {
         let intact = read_full(&store, 4).unwrap();
         [3, 4].into_iter().for_each(|epoch| store.make_data_unreadable(Coll::Meta, &full_object(epoch)).unwrap());
         assert_eq!(read_full(&store, 4).unwrap(), intact);
-        assert_eq!(Maps::load(&store).unwrap().unwrap().current().max_osd(), 4);
+        assert_eq!(Maps::load(&store, Uuid::default()).unwrap().unwrap().current().max_osd(), 4);
         store.make_data_unreadable(Coll::Meta, &inc_object(3)).unwrap();
-        assert!(matches!(Maps::load(&store), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
+        assert!(matches!(Maps::load(&store, Uuid::default()), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
+    }
+
+    #[test]
+    fn an_unreadable_superblock_is_made_again_if_the_newest_map_knows_the_osd() {
+        let (fsid, uuid) = (Uuid([1; 16]), Uuid([2; 16]));
+        let (mut maps, txn) = Maps::mkfs(1, fsid, uuid);
+        let mut first = Incremental { new_max_osd: Some(2), ..Incremental::new(fsid, 1) };
+        (first.new_state, first.new_uuid) = ([(1, types::osd_state::EXISTS)].into(), [(1, uuid)].into());
+        let incs = [first, Incremental::new(fsid, 2), Incremental::new(fsid, 3)];
+        let incremental_maps = incs.iter().map(|inc| (inc.epoch, to_bytes(inc, features::ALL))).collect();
+        let added = maps.add(&MOSDMap { incremental_maps, ..MOSDMap::default() }, false).unwrap();
+        let mut store = MemStore::new();
+        [txn, added.txn, maps.trim(2).unwrap()].iter().for_each(|txn| store.apply(txn).unwrap());
+        store.make_data_unreadable(Coll::Meta, &superblock_object()).unwrap();
+        assert_eq!(Maps::load(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
+        assert!(Maps::load(&store, Uuid([3; 16])).is_err());
     }
 
     #[test]

@@ -71,13 +71,15 @@ pub struct Admitted {
 }
 
 impl<'a> Offline<'a> {
+    /// `uuid` is that of the store.
+    ///
     /// # Errors
     /// If the store does not belong to an OSD, or is damaged.
-    pub fn open(store: &'a dyn ObjectRead) -> Result<Self, MapError> {
+    pub fn open(store: &'a dyn ObjectRead, uuid: types::Uuid) -> Result<Self, MapError> {
         if !store.collection_exists(Coll::Meta) {
             return Err(MapError::Unused);
         }
-        let maps = Maps::load(store)?.ok_or_else(|| MapError::Missing("the OSD's superblock".to_owned()))?;
+        let maps = Maps::load(store, uuid)?.ok_or_else(|| MapError::Missing("the OSD's superblock".to_owned()))?;
         Ok(Self { store, map: maps.current().clone(), superblock: maps.superblock })
     }
 
@@ -86,7 +88,7 @@ impl<'a> Offline<'a> {
     /// # Errors
     /// If the map of its epoch is missing.
     pub fn origin(&self, id: SpgId) -> Result<Head, Refusal> {
-        let epoch = export_import::summary(id, self.store).map_err(|e| Refusal::Store(e.to_string()))?.epoch;
+        let epoch = export_import::summary(id, self.store).map_err(|e| Refusal::Store(types::error_chain(&e)))?.epoch;
         let map = self.raw_map(epoch)?.ok_or_else(|| MapError::Missing(format!("osdmap.{epoch}")))?;
         let sb = &self.superblock;
         let (fsid, osd_fsid, whoami) = (sb.cluster_fsid, sb.osd_fsid, sb.whoami);
@@ -167,7 +169,7 @@ impl<'a> Offline<'a> {
             if other == id || other.pgid.pool != id.pgid.pool {
                 continue;
             }
-            let epoch = Pg::stored_epoch(other, self.store).map_err(|e| Refusal::Store(e.to_string()))?;
+            let epoch = Pg::stored_epoch(other, self.store).map_err(|e| Refusal::Store(types::error_chain(&e)))?;
             let other_bits = other.pgid.split_bits(pg_num(&Maps::read(self.store, epoch)?, other)?);
             if other.pgid.hobj_start().in_pg(id.pgid, bits) || id.pgid.hobj_start().in_pg(other.pgid, other_bits) {
                 return Err(Refusal::Overlaps { whoami: self.superblock.whoami, other: other.pgid });

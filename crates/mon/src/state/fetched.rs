@@ -99,7 +99,7 @@ impl State {
         let mut size = maps.full.len();
         while last < wanted.until && maps.incs.len() + 1 < PIECE_MAPS && size < PIECE_BYTES {
             last += 1;
-            let inc = self.inc_map(store, last)?.ok_or(LoadError::MapMissing(last))?;
+            let inc = self.inc_for_monitor(store, last)?;
             size += inc.len();
             maps.incs.push(inc);
         }
@@ -328,6 +328,20 @@ mod tests {
         late.install(&leader);
         assert_eq!(late.maps().len(), 11);
         assert_eq!(late.maps()[1..], leader.maps()[1..]);
+    }
+
+    #[test]
+    fn a_leader_with_unreadable_maps_starts_and_sends_the_right_ones() {
+        let (mut leader, mut late) = (Member::with_maps(20), Member::with_maps(5));
+        let full_maps = |member: &Member| member.maps().into_iter().map(|(_, full, _)| full).collect::<Vec<_>>();
+        let expected = full_maps(&leader);
+        for oid in [full_object(5), inc_object(10), full_object(20)] {
+            leader.1.make_data_unreadable(Coll::Meta, &oid).expect("it is there");
+        }
+        let leader = leader.restart();
+        late.fetch(&leader, 99);
+        late.install(&leader);
+        assert_eq!(full_maps(&late), expected);
     }
 
     #[test]

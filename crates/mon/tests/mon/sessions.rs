@@ -217,6 +217,19 @@ fn an_osd_behind_the_oldest_map_gets_that_one_in_full() {
 }
 
 #[test]
+fn an_empty_osd_gets_the_next_map_if_the_oldest_is_unreadable() {
+    let mut c = Cluster::with_osds(2);
+    let oldest = types::HObject { oid: "osdmap.1".into(), pool: -1, snap: types::SNAP_HEAD, ..Default::default() };
+    c.store.make_data_unreadable(os::Coll::Meta, &oldest.into()).unwrap();
+    let mut c = c.restart();
+    let conn = c.client();
+    c.send(conn, subscribe(&[("osdmap", 1, 0)]));
+    let got = c.received(conn);
+    let [Body::MOSDMap(full), Body::MOSDMap(rest)] = got.as_slice() else { panic!("{got:?}") };
+    assert_eq!((full.oldest_map, full.maps.keys().next(), rest.first()), (2, Some(&2), Some(3)));
+}
+
+#[test]
 fn the_maps_since_an_osd_went_down_are_kept() {
     let mut c = Cluster::with_osds(1);
     c.ok(r#"{"prefix":"osd down","ids":["0"]}"#);
