@@ -92,7 +92,10 @@ fn rebuild_superblock(store: &dyn ObjectRead, osd_fsid: Uuid) -> Option<OsdSuper
     let oldest_map = (1..=newest_map).rev().take_while(|epoch| epochs.contains(epoch)).last()?;
     let map = Maps::read(store, newest_map).ok()?;
     let new = Maps::mkfs(map.identify_osd(osd_fsid)?, map.fsid, osd_fsid).0.superblock;
-    Some(OsdSuperblock { oldest_map, newest_map, current_epoch: newest_map, ..new })
+    // To the monitors, 0 means that the OSD has lost its data. PGs would then go on without the writes that only it has.
+    let has_pgs = store.collections().iter().any(|coll| matches!(coll, Coll::Pg(_)));
+    let mounted = if has_pgs { map.up_from(new.whoami) } else { 0 };
+    Some(OsdSuperblock { oldest_map, newest_map, current_epoch: newest_map, mounted, clean_thru: mounted, ..new })
 }
 
 pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
@@ -275,7 +278,8 @@ impl Maps {
             return Ok(m);
         }
         for epoch in from..=newest {
-            match self.incremental(store, epoch)? {
+            // The full map also stands in for an incremental that cannot be read.
+            match self.incremental(store, epoch).unwrap_or(None) {
                 Some(inc) => m.incremental_maps.insert(epoch, inc),
                 None => match self.full(store, epoch)? {
                     Some(full) => m.maps.insert(epoch, full),
@@ -356,6 +360,9 @@ mod tests {
         [3, 4].into_iter().for_each(|epoch| store.make_data_unreadable(Coll::Meta, &full_object(epoch)).unwrap());
         assert_eq!(read_full(&store, 4).unwrap(), intact);
         assert_eq!(Maps::load(&store, Uuid::default()).unwrap().unwrap().current().max_osd(), 4);
+        store.make_data_unreadable(Coll::Meta, &inc_object(2)).unwrap();
+        let shared = Maps::load(&store, Uuid::default()).unwrap().unwrap().share(&store, 1, 1).unwrap();
+        assert!(shared.maps.keys().eq([&2]) && shared.incremental_maps.keys().eq([&3, &4]));
         store.make_data_unreadable(Coll::Meta, &inc_object(3)).unwrap();
         assert!(matches!(Maps::load(&store, Uuid::default()), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
     }
@@ -366,6 +373,7 @@ mod tests {
         let (mut maps, txn) = Maps::mkfs(1, fsid, uuid);
         let mut first = Incremental { new_max_osd: Some(2), ..Incremental::new(fsid, 1) };
         (first.new_state, first.new_uuid) = ([(1, types::osd_state::EXISTS)].into(), [(1, uuid)].into());
+        first.new_up_client.insert(1, types::EntityAddrVec::default());
         let incs = [first, Incremental::new(fsid, 2), Incremental::new(fsid, 3)];
         let incremental_maps = incs.iter().map(|inc| (inc.epoch, to_bytes(inc, features::ALL))).collect();
         let added = maps.add(&MOSDMap { incremental_maps, ..MOSDMap::default() }, false).unwrap();
@@ -374,6 +382,8 @@ mod tests {
         store.make_data_unreadable(Coll::Meta, &superblock_object()).unwrap();
         assert_eq!(Maps::load(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
         assert!(Maps::load(&store, Uuid([3; 16])).is_err());
+        store.apply(&Transaction { ops: vec![TxOp::MkColl { coll: Coll::Pg(Default::default()), bits: 0 }] }).unwrap();
+        assert_eq!(Maps::load(&store, uuid).unwrap().unwrap().superblock.mounted, 1, "it must not count as lost");
     }
 
     #[test]
