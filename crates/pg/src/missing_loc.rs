@@ -25,8 +25,8 @@ struct Needed {
     locations: SortedSet<OsdId>,
     /// Copies that turned out not to hold it.
     ruled_out: SortedSet<OsdId>,
-    /// Copies that can be read, but have a flaw such as a wrong digest. They are the last resort.
-    doubtful: SortedSet<OsdId>,
+    /// Copies that can be read, but have a flaw such as a wrong digest. They are the last resort, in this order.
+    doubtful: Vec<OsdId>,
     /// An operator wants it reverted unless one of them can send it after all.
     revert_if_unfound: bool,
 }
@@ -151,20 +151,26 @@ impl MissingLoc {
         }
     }
 
-    /// A copy turned out to have a flaw.
-    pub fn doubt_location(&mut self, soid: &HObject, osd: OsdId) {
-        if let Some(object) = self.objects.get_mut(soid) {
-            object.doubtful.insert(osd);
+    /// A copy turned out to have a flaw. One that `is_usable` in spite of that is preferred to those that are not.
+    pub fn doubt_location(&mut self, soid: &HObject, osd: OsdId, is_usable: bool) {
+        if let Some(Needed { doubtful, .. }) = self.objects.get_mut(soid) {
+            doubtful.insert(if is_usable { 0 } else { doubtful.len() }, osd);
         }
     }
 
-    /// The locations of an object against which there is no such doubt.
-    pub fn trusted_locations(&self, soid: &HObject) -> impl Iterator<Item = OsdId> {
-        self.objects
-            .get(soid)
-            .into_iter()
-            .flat_map(|o| o.locations.iter().filter(|osd| !o.doubtful.contains(osd)))
-            .copied()
+    pub fn is_doubtful(&self, soid: &HObject, osd: OsdId) -> bool {
+        self.objects.get(soid).is_some_and(|object| object.doubtful.contains(&osd))
+    }
+
+    /// The locations, except for `whoami`, from which to pull an object: those without a known flaw, or else the best other one.
+    pub fn best_locations(&self, soid: &HObject, whoami: OsdId) -> Vec<OsdId> {
+        let Some(Needed { locations, doubtful, .. }) = self.objects.get(soid) else { return Vec::new() };
+        let mut best: Vec<OsdId> =
+            locations.iter().copied().filter(|o| *o != whoami && !doubtful.contains(o)).collect();
+        if best.is_empty() {
+            best.extend(doubtful.iter().find(|osd| locations.contains(osd)));
+        }
+        best
     }
 
     /// No copy in the acting set lacks it any longer.

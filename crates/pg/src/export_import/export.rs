@@ -96,7 +96,7 @@ impl<W: Write> Exporter<'_, W> {
         Ok(())
     }
 
-    /// A clone's snapshots according to its head. One bad block of the index has those of many intact clones.
+    /// A clone's snapshots according to its head. One bad block of the index must not cost many intact clones.
     fn snaps_in_head(&self, clone: &GHObject) -> Option<SortedSet<SnapId>> {
         let raw = self.store.attr(self.coll, &clone.hobj.head().into(), SS_ATTR.as_bytes()).ok()??;
         Some(denc::from_bytes::<SnapSet>(raw).ok()?.clone_snaps.get(&clone.hobj.snap)?.iter().copied().collect())

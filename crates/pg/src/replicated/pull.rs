@@ -40,10 +40,7 @@ impl Primary {
         need: EVersion,
         reuse: Reuse,
     ) -> bool {
-        let mut sources: Vec<OsdId> = self.missing_loc.trusted_locations(soid).filter(|o| *o != pg.whoami).collect();
-        if sources.is_empty() {
-            sources.extend(self.missing_loc.locations(soid).filter(|o| *o != pg.whoami));
-        }
+        let sources = self.missing_loc.best_locations(soid, pg.whoami);
         // Spread the load over the sources, deterministically.
         let Some(from) = sources.get(soid.hash as usize % sources.len().max(1)).copied() else { return false };
         // A source that lacks the object itself holds the version that it was reverted to.
@@ -107,7 +104,7 @@ impl Primary {
         if push.version.is_zero() && self.push_refused(pg, env, from, &soid) {
             return;
         }
-        let is_bad = push.before_progress.first && self.is_bad_copy(pg, from, &push);
+        let is_bad = push.before_progress.first && self.is_bad_copy(&push);
         if soid.is_snap() && self.may_have_old_head(pg, from, &soid) {
             let ours = pg.family(env, &soid);
             // Our head may have been reverted to a time before the clone.
@@ -177,14 +174,11 @@ impl Primary {
         }
     }
 
-    /// Whether the first piece of an object shows that we should not take this copy. In a repair, one that is as bad as ours
-    /// would be fetched again and again.
-    fn is_bad_copy(&mut self, pg: &PgCopy, from: OsdId, push: &PushOp) -> bool {
-        let has_wrong_size = push.recovery_info.size != push.recovery_info.oi.size;
-        match self.scrub.repairs.in_progress(&push.soid) {
-            Some(repair) => !has_sound_attrs(push) || has_wrong_size && repair.chosen.is_none(),
-            None => has_flaw(push) && self.missing_loc.locations(&push.soid).any(|o| o != from && o != pg.whoami),
-        }
+    /// Whether the first piece of an object shows a copy that is of no use for a repair. One that is as bad as ours would be
+    /// fetched again and again.
+    fn is_bad_copy(&mut self, push: &PushOp) -> bool {
+        let repair = self.scrub.repairs.in_progress(&push.soid);
+        repair.is_some_and(|repair| if repair.chosen.is_some() { !has_sound_attrs(push) } else { has_flaw(push) })
     }
 
     /// Starts again with another source, if this piece shows a flaw and another OSD may have a better copy. This one stays as
@@ -198,8 +192,8 @@ impl Primary {
         wrong_digest: Option<WrongDigest>,
     ) -> bool {
         let (soid, repair) = (&push.soid, self.scrub.repairs.in_progress(&push.soid));
-        let is_flawed = wrong_digest.is_some() || push.before_progress.first && has_flaw(push);
-        if !is_flawed || repair.as_ref().is_some_and(|repair| repair.chosen.is_some()) {
+        let is_usable = !(push.before_progress.first && has_flaw(push));
+        if is_usable && wrong_digest.is_none() || repair.as_ref().is_some_and(|repair| repair.chosen.is_some()) {
             return false;
         }
         let keeps_ours = repair.is_some_and(|repair| repair.is_readable);
@@ -207,7 +201,8 @@ impl Primary {
         for osd in self.outsiders_with(pg, soid, need) {
             self.missing_loc.add_location(soid, osd);
         }
-        if !keeps_ours && !self.missing_loc.trusted_locations(soid).any(|o| o != from && o != pg.whoami) {
+        let is_only_one = self.missing_loc.locations(soid).all(|o| o == from || o == pg.whoami);
+        if !keeps_ours && (is_only_one || self.missing_loc.is_doubtful(soid, from)) {
             return false;
         }
         let why = wrong_digest.map_or_else(|| "its size or its attributes are wrong".to_owned(), |e| e.to_string());
@@ -219,7 +214,7 @@ impl Primary {
             self.pull_failed(pg, env, soid, from);
         } else {
             self.stop_transfer(pg, soid);
-            self.missing_loc.doubt_location(soid, from);
+            self.missing_loc.doubt_location(soid, from, is_usable);
             self.start_pull(pg, env, soid, need, Reuse::Nothing);
         }
         true

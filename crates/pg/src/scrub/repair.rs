@@ -167,7 +167,7 @@ impl Primary {
             }
         } else if repair.is_readable {
             self.cancel_repair(pg, env, soid, "no other copy is intact");
-            // A wrong digest is remembered by itself, and does not keep clients from the object.
+            // A wrong digest is recorded separately, and does not keep clients from the object.
             return self.scrub.repairs.set_unrecoverable(soid, pg.is_flawed(env.store, soid));
         } else if !repair.copies.is_delete {
             let (bad, version) = (repair.copies.bad.clone(), repair.copies.version);
@@ -193,7 +193,7 @@ impl Primary {
         if self.scrub.repairs.is_repairing(soid) {
             return pg.missing.contains(soid) || self.repair_source(pg, env, soid);
         }
-        // No member can replace it then, and others may not have the object at all.
+        // If no other member has the object, a flawed copy is kept for now: strays may not have it either.
         let stays = self.others_with(pg, soid).is_empty() && pg.is_flawed(env.store, soid);
         if self.scrub.repairs.is_unrecoverable(soid) || !self.lose_unreadable_copy(pg, env, soid) {
             return false;
