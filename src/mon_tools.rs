@@ -116,15 +116,17 @@ fn collect(osd: &Path, found: &mut Found) -> Result<()> {
         for oid in objects {
             let name = oid.hobj.oid.to_string_lossy().into_owned();
             let epoch = |prefix: &str| name.strip_prefix(prefix).and_then(|n| n.parse::<Epoch>().ok());
-            // Another OSD probably has the same map.
-            let read = || {
-                let skipped = |e| cli::complain!("{}: skipped {name}: {e}", osd.display());
-                reader.read(Coll::Meta, &oid, 0, u64::MAX).map_err(skipped).ok().flatten()
+            let (maps, epoch) = match (epoch("osdmap."), epoch("inc_osdmap.")) {
+                (Some(epoch), _) => (&mut found.full, epoch),
+                (_, Some(epoch)) => (&mut found.inc, epoch),
+                _ => continue,
             };
-            if let Some(epoch) = epoch("osdmap.") {
-                add(&mut found.full, epoch, read());
-            } else if let Some(epoch) = epoch("inc_osdmap.") {
-                add(&mut found.inc, epoch, read());
+            match reader.read(Coll::Meta, &oid, 0, u64::MAX) {
+                Ok(bytes) => add(maps, epoch, bytes),
+                Err(e) => {
+                    cli::complain!("{}: cannot read {name}: {e}", osd.display());
+                    found.unreadable.insert(epoch);
+                }
             }
         }
         from = next;

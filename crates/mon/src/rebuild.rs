@@ -3,7 +3,7 @@
 //! This recovers what is part of the OSD map: pools, CRUSH, the states of OSDs, the blocklist and snapshots. [`LOST`] lists
 //! what only the monitors had.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use auth::{Keyring, Random};
 use bytes::Bytes;
@@ -34,6 +34,24 @@ pub const LOST: &[&str] = &[
 pub struct Found {
     pub full: BTreeMap<Epoch, Bytes>,
     pub inc: BTreeMap<Epoch, Bytes>,
+    /// The epochs of which an OSD has a full map or an incremental that cannot be read.
+    pub unreadable: BTreeSet<Epoch>,
+}
+
+impl Found {
+    /// With the unreadable maps that can be made from the others.
+    fn completed(mut self) -> Self {
+        for &epoch in &self.unreadable {
+            let rebuilt =
+                || osdmap::rebuild_full(epoch, |at| self.full.get(&at).cloned(), |at| self.inc.get(&at).cloned());
+            let Some(full) = self.full.get(&epoch).cloned().or_else(rebuilt) else { continue };
+            if !self.inc.contains_key(&epoch) {
+                self.inc.extend(osdmap::incremental_with(full.clone()).map(|inc| (epoch, inc)));
+            }
+            self.full.insert(epoch, full);
+        }
+        self
+    }
 }
 
 /// The identity of the new monitor.
@@ -55,6 +73,11 @@ pub enum RebuildError {
     NoMap,
     #[error("OSD map {epoch} belongs to cluster {found}, not to {wanted}")]
     OtherCluster { epoch: Epoch, found: Uuid, wanted: Uuid },
+    #[error(
+        "the newest OSD map, {0}, cannot be read on any of these OSDs: add one that has it, or leave out those where it is \
+         damaged and never start them again"
+    )]
+    NewestUnreadable(Epoch),
     #[error("OSD map {epoch} cannot be decoded")]
     Decode {
         epoch: Epoch,
@@ -68,7 +91,12 @@ pub enum RebuildError {
 /// # Errors
 /// See [`RebuildError`].
 pub fn rebuild(found: &Found, who: &Identity) -> Result<((Epoch, Epoch), Transaction), RebuildError> {
+    let found = found.clone().completed();
     let (&newest, full) = found.full.last_key_value().ok_or(RebuildError::NoMap)?;
+    // The monitor would make other maps with the epochs that this OSD has already.
+    if let Some(&epoch) = found.unreadable.last().filter(|epoch| **epoch > newest) {
+        return Err(RebuildError::NewestUnreadable(epoch));
+    }
     let map = decode::<OsdMap>(newest, full)?;
     if map.fsid != who.fsid {
         return Err(RebuildError::OtherCluster { epoch: newest, found: map.fsid, wanted: who.fsid });
@@ -180,5 +208,15 @@ mod tests {
     fn another_cluster_s_maps_are_refused() {
         let other = Identity { fsid: Uuid([8; 16]), ..who() };
         assert!(matches!(rebuild(&found(), &other), Err(RebuildError::OtherCluster { epoch: 3, .. })));
+    }
+
+    #[test]
+    fn unreadable_maps_are_made_from_the_others_and_the_newest_is_never_left_out() {
+        let mut found = Found { unreadable: [2, 3].into(), ..found() };
+        found.inc.remove(&2);
+        found.full.remove(&3);
+        assert_eq!(rebuild(&found, &who()).map(|(epochs, _)| epochs), Ok((1, 3)));
+        found.inc.remove(&3);
+        assert_eq!(rebuild(&found, &who()).map(|(epochs, _)| epochs), Err(RebuildError::NewestUnreadable(3)));
     }
 }

@@ -260,7 +260,7 @@ impl State {
         }
     }
 
-    /// The same for another monitor, which takes nothing else. If ours cannot be read, it gets one with the full map.
+    /// The same for another monitor, which accepts only incrementals. If ours cannot be read, it gets one with the full map.
     fn inc_for_monitor(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Bytes, LoadError> {
         let substitute = || osdmap::incremental_with(self.full_map(store, epoch).ok()??);
         self.inc_map(store, epoch).or_else(|e| substitute().map(Some).ok_or(e))?.ok_or(LoadError::MapMissing(epoch))

@@ -188,7 +188,7 @@ pub fn find_blocks(devices: &Devices, layers: &Layers, size: u64) -> Result<Clai
             return Ok(counted);
         }
     };
-    // Damaged rows keep no release from opening the store either.
+    // Release builds open a store with damaged rows, so these must too.
     let counted = cfg!(debug_assertions).then(|| claim_blocks(layers, size));
     if let Some(counted) = counted.filter(|counted| !matches!(counted, Err(OpenError::Kv(KvError::Damaged(_))))) {
         let counted = counted?;
