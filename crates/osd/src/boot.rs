@@ -24,7 +24,7 @@ impl Osd {
     pub(crate) fn start(&mut self, cx: &mut Cx) {
         let me = self.setup.whoami;
         self.delay_recovery(cx.now);
-        match Maps::load(cx.store, self.setup.osd_fsid) {
+        match Maps::load(cx.store) {
             Err(e) => {
                 let why = error_chain(&e);
                 let text = format!("osd.{me}: cannot use its store: {why} (`spirula store repair` says what helps)");

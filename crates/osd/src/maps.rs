@@ -82,7 +82,7 @@ pub(crate) fn read_full(store: &dyn ObjectRead, epoch: Epoch) -> Result<Option<B
     read_whole(store, &full_object(epoch)).or_else(|e| rebuilt().map(Some).ok_or(e))
 }
 
-/// Makes the superblock again from the maps, of which the newest must know the OSD.
+/// Makes the superblock again from the maps, of which the newest must know the OSD. It does not say when the OSD was last up.
 fn rebuild_superblock(store: &dyn ObjectRead, osd_fsid: Uuid) -> Option<OsdSuperblock> {
     let (objects, _) = store.list(Coll::Meta, &GHObject::min(), usize::MAX).ok()?;
     let epoch_of = |oid: &GHObject| oid.hobj.oid.to_string_lossy().strip_prefix("osdmap.")?.parse().ok();
@@ -92,10 +92,7 @@ fn rebuild_superblock(store: &dyn ObjectRead, osd_fsid: Uuid) -> Option<OsdSuper
     let oldest_map = (1..=newest_map).rev().take_while(|epoch| epochs.contains(epoch)).last()?;
     let map = Maps::read(store, newest_map).ok()?;
     let new = Maps::mkfs(map.identify_osd(osd_fsid)?, map.fsid, osd_fsid).0.superblock;
-    // To the monitors, 0 means that the OSD has lost its data. PGs would then go on without the writes that only it has.
-    let has_pgs = store.collections().iter().any(|coll| matches!(coll, Coll::Pg(_)));
-    let mounted = if has_pgs { map.up_from(new.whoami) } else { 0 };
-    Some(OsdSuperblock { oldest_map, newest_map, current_epoch: newest_map, mounted, clean_thru: mounted, ..new })
+    Some(OsdSuperblock { oldest_map, newest_map, current_epoch: newest_map, ..new })
 }
 
 pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
@@ -104,27 +101,32 @@ pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
 }
 
 impl Maps {
-    /// Loads the superblock and the newest map; `None` if the store is empty. `osd_fsid` is the store's uuid, for the case that
-    /// the superblock cannot be read.
+    /// Loads the superblock and the newest map; `None` if the store is empty.
     ///
     /// # Errors
     /// If the store is damaged.
-    pub fn load(store: &dyn ObjectRead, osd_fsid: Uuid) -> Result<Option<Self>, MapError> {
+    pub fn load(store: &dyn ObjectRead) -> Result<Option<Self>, MapError> {
         if !store.collection_exists(Coll::Meta) {
             return Ok(None);
         }
-        let superblock: OsdSuperblock = match read_whole(store, &superblock_object()) {
-            Ok(None) => return Ok(None),
-            Ok(Some(raw)) => {
-                from_bytes(raw).map_err(|source| MapError::Decode { what: "the superblock".into(), source })?
-            }
-            Err(e) => rebuild_superblock(store, osd_fsid).ok_or(e)?,
-        };
+        let Some(raw) = read_whole(store, &superblock_object())? else { return Ok(None) };
+        let superblock =
+            from_bytes(raw).map_err(|source| MapError::Decode { what: "the superblock".into(), source })?;
+        Self::with_superblock(store, superblock).map(Some)
+    }
+
+    /// The same for tools, which can do with a superblock that is made again. An OSD must not start with one: more than that
+    /// may be lost, as in a truncated store. `uuid` is that of the store.
+    pub(crate) fn load_for_tools(store: &dyn ObjectRead, uuid: Uuid) -> Result<Option<Self>, MapError> {
+        Self::load(store).or_else(|e| Self::with_superblock(store, rebuild_superblock(store, uuid).ok_or(e)?).map(Some))
+    }
+
+    fn with_superblock(store: &dyn ObjectRead, superblock: OsdSuperblock) -> Result<Self, MapError> {
         let mut maps = Self { superblock, current: Arc::default(), cache: BTreeMap::new(), recent: BTreeMap::new() };
         if maps.superblock.current_epoch > 0 {
             maps.current = maps.get(store, maps.superblock.current_epoch)?;
         }
-        Ok(Some(maps))
+        Ok(maps)
     }
 
     /// Initializes an empty store.
@@ -359,31 +361,29 @@ mod tests {
         let intact = read_full(&store, 4).unwrap();
         [3, 4].into_iter().for_each(|epoch| store.make_data_unreadable(Coll::Meta, &full_object(epoch)).unwrap());
         assert_eq!(read_full(&store, 4).unwrap(), intact);
-        assert_eq!(Maps::load(&store, Uuid::default()).unwrap().unwrap().current().max_osd(), 4);
+        assert_eq!(Maps::load(&store).unwrap().unwrap().current().max_osd(), 4);
         store.make_data_unreadable(Coll::Meta, &inc_object(2)).unwrap();
-        let shared = Maps::load(&store, Uuid::default()).unwrap().unwrap().share(&store, 1, 1).unwrap();
+        let shared = Maps::load(&store).unwrap().unwrap().share(&store, 1, 1).unwrap();
         assert!(shared.maps.keys().eq([&2]) && shared.incremental_maps.keys().eq([&3, &4]));
         store.make_data_unreadable(Coll::Meta, &inc_object(3)).unwrap();
-        assert!(matches!(Maps::load(&store, Uuid::default()), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
+        assert!(matches!(Maps::load(&store), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
     }
 
     #[test]
-    fn an_unreadable_superblock_is_made_again_if_the_newest_map_knows_the_osd() {
+    fn an_unreadable_superblock_is_made_again_for_tools_if_the_newest_map_knows_the_osd() {
         let (fsid, uuid) = (Uuid([1; 16]), Uuid([2; 16]));
         let (mut maps, txn) = Maps::mkfs(1, fsid, uuid);
         let mut first = Incremental { new_max_osd: Some(2), ..Incremental::new(fsid, 1) };
         (first.new_state, first.new_uuid) = ([(1, types::osd_state::EXISTS)].into(), [(1, uuid)].into());
-        first.new_up_client.insert(1, types::EntityAddrVec::default());
         let incs = [first, Incremental::new(fsid, 2), Incremental::new(fsid, 3)];
         let incremental_maps = incs.iter().map(|inc| (inc.epoch, to_bytes(inc, features::ALL))).collect();
         let added = maps.add(&MOSDMap { incremental_maps, ..MOSDMap::default() }, false).unwrap();
         let mut store = MemStore::new();
         [txn, added.txn, maps.trim(2).unwrap()].iter().for_each(|txn| store.apply(txn).unwrap());
         store.make_data_unreadable(Coll::Meta, &superblock_object()).unwrap();
-        assert_eq!(Maps::load(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
-        assert!(Maps::load(&store, Uuid([3; 16])).is_err());
-        store.apply(&Transaction { ops: vec![TxOp::MkColl { coll: Coll::Pg(Default::default()), bits: 0 }] }).unwrap();
-        assert_eq!(Maps::load(&store, uuid).unwrap().unwrap().superblock.mounted, 1, "it must not count as lost");
+        assert_eq!(Maps::load_for_tools(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
+        assert!(Maps::load_for_tools(&store, Uuid([3; 16])).is_err());
+        assert!(Maps::load(&store).is_err());
     }
 
     #[test]

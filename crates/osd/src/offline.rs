@@ -79,7 +79,8 @@ impl<'a> Offline<'a> {
         if !store.collection_exists(Coll::Meta) {
             return Err(MapError::Unused);
         }
-        let maps = Maps::load(store, uuid)?.ok_or_else(|| MapError::Missing("the OSD's superblock".to_owned()))?;
+        let maps =
+            Maps::load_for_tools(store, uuid)?.ok_or_else(|| MapError::Missing("the OSD's superblock".to_owned()))?;
         Ok(Self { store, map: maps.current().clone(), superblock: maps.superblock })
     }
 
