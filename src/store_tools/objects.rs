@@ -84,7 +84,7 @@ pub fn remove(at: &StoreArg, pgid: &str, which: &Which<'_>, yes: bool) -> Result
     let store = open(at, !yes)?;
     let id = pg_in(&store, pgid)?;
     let (coll, oid) = (Coll::Pg(id), find(&store, id, which)?);
-    let offline = Offline::open(&store, store.uuid())?;
+    let offline = Offline::open(&store)?;
     let whoami = offline.superblock.whoami;
     let keys = store.whole_omap(coll, &oid).map_or(0, |keys| keys.len());
     let bytes = store.stat(coll, &oid)?.map_or(0, |s| s.size);

@@ -19,7 +19,7 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
     if file.exists() {
         bail!("{} already exists", file.display());
     }
-    let origin = Offline::open(store, store.uuid())?.origin(id)?;
+    let origin = Offline::open_for_export(store, store.uuid())?.origin(id)?;
     let cannot_create = || format!("cannot create {}", file.display());
     let out = ExportFile::create_new(file).with_context(cannot_create)?;
     let totals = write(store, origin, &out.file, skip_unreadable)?;
@@ -58,7 +58,7 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     let (head, totals) = export_import::check(read()?).with_context(|| format!("cannot import {}", file.display()))?;
     let pgid = head.pgid.pgid;
     let store = open(at, dry_run)?;
-    let offline = Offline::open(&store, store.uuid())?;
+    let offline = Offline::open(&store)?;
     let whoami = offline.superblock.whoami;
     let admitted = offline.admit(&head, force).with_context(|| format!("cannot import PG {pgid}"))?;
     if dry_run {
@@ -111,7 +111,7 @@ fn room(store: &Store) -> u64 {
 pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
     let store = open(at, !yes)?;
     let id = pg_in(&store, pgid)?;
-    let offline = Offline::open(&store, store.uuid())?;
+    let offline = Offline::open(&store)?;
     let mut objects = 0_u64;
     export_import::for_each_object::<os::ReadError>(&store, os::Coll::Pg(id), |_| {
         objects += 1;

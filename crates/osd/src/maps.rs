@@ -115,9 +115,9 @@ impl Maps {
         Self::with_superblock(store, superblock).map(Some)
     }
 
-    /// The same for tools, which can do with a superblock that is made again. An OSD must not start with one: more than that
+    /// The same for an export, which can do with a superblock that is made again. An OSD must not start with one: more than that
     /// may be lost, as in a truncated store. `uuid` is that of the store.
-    pub(crate) fn load_for_tools(store: &dyn ObjectRead, uuid: Uuid) -> Result<Option<Self>, MapError> {
+    pub(crate) fn load_for_export(store: &dyn ObjectRead, uuid: Uuid) -> Result<Option<Self>, MapError> {
         Self::load(store).or_else(|e| Self::with_superblock(store, rebuild_superblock(store, uuid).ok_or(e)?).map(Some))
     }
 
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_superblock_is_made_again_for_tools_if_the_newest_map_knows_the_osd() {
+    fn an_unreadable_superblock_is_made_again_for_exports_if_the_newest_map_knows_the_osd() {
         let (fsid, uuid) = (Uuid([1; 16]), Uuid([2; 16]));
         let (mut maps, txn) = Maps::mkfs(1, fsid, uuid);
         let mut first = Incremental { new_max_osd: Some(2), ..Incremental::new(fsid, 1) };
@@ -381,8 +381,8 @@ mod tests {
         let mut store = MemStore::new();
         [txn, added.txn, maps.trim(2).unwrap()].iter().for_each(|txn| store.apply(txn).unwrap());
         store.make_data_unreadable(Coll::Meta, &superblock_object()).unwrap();
-        assert_eq!(Maps::load_for_tools(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
-        assert!(Maps::load_for_tools(&store, Uuid([3; 16])).is_err());
+        assert_eq!(Maps::load_for_export(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
+        assert!(Maps::load_for_export(&store, Uuid([3; 16])).is_err());
         assert!(Maps::load(&store).is_err());
     }
 

@@ -71,16 +71,25 @@ pub struct Admitted {
 }
 
 impl<'a> Offline<'a> {
-    /// `uuid` is that of the store.
-    ///
     /// # Errors
     /// If the store does not belong to an OSD, or is damaged.
-    pub fn open(store: &'a dyn ObjectRead, uuid: types::Uuid) -> Result<Self, MapError> {
-        if !store.collection_exists(Coll::Meta) {
-            return Err(MapError::Unused);
-        }
-        let maps =
-            Maps::load_for_tools(store, uuid)?.ok_or_else(|| MapError::Missing("the OSD's superblock".to_owned()))?;
+    pub fn open(store: &'a dyn ObjectRead) -> Result<Self, MapError> {
+        Self::with_maps(store, Maps::load(store)?)
+    }
+
+    /// The same, even if the OSD's superblock is unreadable. `uuid` is that of the store.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_for_export(store: &'a dyn ObjectRead, uuid: types::Uuid) -> Result<Self, MapError> {
+        Self::with_maps(store, Maps::load_for_export(store, uuid)?)
+    }
+
+    fn with_maps(store: &'a dyn ObjectRead, maps: Option<Maps>) -> Result<Self, MapError> {
+        let maps = maps.ok_or_else(|| match store.collection_exists(Coll::Meta) {
+            true => MapError::Missing("the OSD's superblock".to_owned()),
+            false => MapError::Unused,
+        })?;
         Ok(Self { store, map: maps.current().clone(), superblock: maps.superblock })
     }
 
