@@ -1,9 +1,9 @@
 //! `spirula-fuzz SECONDS [--seed N] [--only WORD]`: fuzzes every decoder and every daemon.
 //!
-//! Each target takes recorded bytes, damages them ([`noise`]) and processes the result. It must end within a second,
-//! stay within its memory limit for inputs of that size, and not panic. All targets get an equal share of the time, and
-//! the same seed gives the same inputs. For each target the number of executions, the peak memory and the slowest input
-//! are printed; for a finding, its input as hex and how to reproduce it.
+//! Each target takes recorded bytes, damages them ([`noise`]) and processes the result. It must end within a second of
+//! CPU time, stay within its memory limit for inputs of that size, and not panic. All targets get an equal share of the
+//! time, and the same seed gives the same inputs. For each target the number of executions, the peak memory and the
+//! slowest input are printed; for a finding, its input as hex and how to reproduce it.
 
 #![allow(clippy::disallowed_methods, reason = "a run ends after a given time")]
 
@@ -83,12 +83,12 @@ fn fuzz(mut target: Target, share: Duration, seed: u64) -> (u64, usize) {
         if executions as usize >= target.seeds.len() {
             noise.damage(&mut input, &target.seeds);
         }
-        let begun = Instant::now();
+        let begun = cpu_time();
         let mut outcome = Ok(());
         let held = memory::peak_of(|| {
             outcome = catch_unwind(AssertUnwindSafe(|| (target.run)(&mut noise, &input)));
         });
-        let took = begun.elapsed();
+        let took = cpu_time() - begun;
         executions += 1;
         most = most.max(held);
         slowest = slowest.max(took);
@@ -112,4 +112,13 @@ fn fuzz(mut target: Target, share: Duration, seed: u64) -> (u64, usize) {
         slowest.as_secs_f64() * 1000.0
     );
     (executions, findings)
+}
+
+/// That of this thread. On a busy machine, any input could take a second by the clock.
+#[allow(unsafe_code, reason = "clock_gettime has no safe interface")]
+fn cpu_time() -> Duration {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the kernel writes one `timespec`, and `time` is one.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
