@@ -36,10 +36,12 @@ pub enum Bug {
     ForgottenChange,
     /// A write reads its object before the store shows the write that it follows.
     LostUpdate,
+    /// Recovery passes on a copy that contradicts its digests.
+    IgnoredDigests,
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 16] = [
+    pub const ALL: [(&str, Self); 17] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -56,6 +58,7 @@ impl Bug {
         ("ignored-space", Self::IgnoredSpace),
         ("forgotten-change", Self::ForgottenChange),
         ("lost-update", Self::LostUpdate),
+        ("ignored-digests", Self::IgnoredDigests),
     ];
 }
 

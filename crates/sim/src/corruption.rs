@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use sorted::SortedSet;
-use types::GHObject;
+use types::{GHObject, ObjectInfo, object_flag};
 
 use crate::rng::Rng;
 
@@ -25,6 +25,8 @@ pub enum Damage {
     Undecodable,
     /// Only what recovery could pass on: they lose their second half, or their snapset cannot be decoded.
     Flawed,
+    /// Only other data or omaps, which have valid checksums but contradict a digest in their info.
+    WrongDigest,
     /// Also what no read detects.
     Any,
 }
@@ -33,6 +35,8 @@ pub enum Damage {
 const TRUNCATED: u64 = 9;
 const BAD_INFO: u64 = 6;
 const BAD_SNAPSET: u64 = 12;
+const WRONG_DATA: u64 = 13;
+const WRONG_OMAP_HEADER: u64 = 3;
 
 /// The corrupt objects of a disk.
 #[derive(Debug, Default)]
@@ -87,17 +91,23 @@ impl CorruptObjects {
             return None;
         }
         let is_empty = now.stat(coll, &oid).is_ok_and(|stat| stat.is_some_and(|stat| stat.size == 0));
-        let mut each = |f: &dyn Fn(&mut MemStore)| [&mut *now, &mut *durable].into_iter().for_each(f);
         let kind = match allowed(coll, &oid) {
             Damage::None => return None,
             Damage::Unreadable => rng.below(2),
             Damage::Undecodable => *rng.pick(&[0, 1, BAD_INFO]),
             Damage::Flawed => *rng.pick(&[TRUNCATED, BAD_SNAPSET]),
+            Damage::WrongDigest => {
+                let kinds = [(object_flag::DATA_DIGEST, WRONG_DATA), (object_flag::OMAP_DIGEST, WRONG_OMAP_HEADER)];
+                let (flag, kind) = *rng.pick(&kinds);
+                let info: ObjectInfo = denc::from_bytes(now.attr(coll, &oid, b"_").ok()??).ok()?;
+                info.test_flag(flag).then_some(kind)?
+            }
             Damage::Any => rng.below(13),
         };
+        let mut each = |f: &dyn Fn(&mut MemStore)| [&mut *now, &mut *durable].into_iter().for_each(f);
         let what = match kind {
             // An empty object has no blocks.
-            0 if is_empty => return None,
+            0 | WRONG_DATA if is_empty => return None,
             0 => {
                 each(&|s| s.make_data_unreadable(coll, &oid).expect(EXISTS));
                 "its data cannot be read"
@@ -142,7 +152,7 @@ impl CorruptObjects {
                 });
                 "an omap key is lost or changed"
             }
-            3 => {
+            WRONG_OMAP_HEADER => {
                 txn.push(TxOp::OmapSetHeader { coll, oid, header: Bytes::from_static(b"broken") });
                 "the omap header has changed"
             }
@@ -172,6 +182,12 @@ impl CorruptObjects {
                 let size = store.stat(coll, &oid).ok()??.size;
                 txn.push(TxOp::Truncate { coll, oid, size: size / 2 });
                 "it is truncated"
+            }
+            WRONG_DATA => {
+                let off = rng.below(store.stat(coll, &oid).ok()??.size);
+                let byte = store.read(coll, &oid, off, 1).ok()??[0].wrapping_add(1);
+                txn.push(TxOp::Write { coll, oid, off, data: vec![byte].into(), fadvise: 0 });
+                "a byte of its data has changed"
             }
             10 => {
                 let (before, old) = self.earlier.replace(((coll, oid.clone()), content(store, coll, &oid)?))?;

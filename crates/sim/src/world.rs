@@ -240,6 +240,11 @@ impl World {
         self.corrupt_in(host, &|_, _| Damage::Flawed);
     }
 
+    /// Changes the data or omap of a random object on a host's model store, if a digest in its info shows that.
+    pub fn damage_contents(&mut self, host: HostId) {
+        self.corrupt_in(host, &|_, _| Damage::WrongDigest);
+    }
+
     /// Other programs take or free space on a host's disk.
     pub fn set_free_space(&mut self, host: HostId, bytes: u64) {
         self.note_of(host, &format!("has {bytes} bytes free"));

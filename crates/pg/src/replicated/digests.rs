@@ -6,6 +6,7 @@
 use messages::PushOp;
 use types::{crc32c, crc32c_zeros, object_flag};
 
+use crate::injected_bugs::{self, Bug};
 use crate::scrub::add_to_omap_digest;
 
 /// The digests of the pieces so far.
@@ -44,7 +45,7 @@ impl Digests {
         if has_omap {
             self.omap = push.omap_entries.iter().fold(self.omap, |crc, (key, v)| add_to_omap_digest(crc, key, v));
         }
-        if !push.after_progress.is_complete() {
+        if !push.after_progress.is_complete() || injected_bugs::has(Bug::IgnoredDigests) {
             return Ok(());
         }
         let data = crc32c_zeros(self.data, info.size.saturating_sub(self.data_end));

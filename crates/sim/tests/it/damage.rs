@@ -1,5 +1,9 @@
 //! Silent disk corruption during a workload: clients never read wrong data, and everything is repaired automatically.
 
+use std::panic::catch_unwind;
+
+use pg::injected_bugs::{Bug, inject};
+use sim::world::{HostId, World};
 use sim::{Cluster, Plan, PoolPlan};
 use types::pg_state;
 
@@ -144,17 +148,17 @@ fn corrupt_data_is_repaired_and_never_returned_to_clients() {
     assert!(corrupt_data(1, 3) > 0, "hardly anything was repaired");
 }
 
-#[test]
-fn short_copies_and_bad_snapsets_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub() {
+/// Damages one of three disks, replaces the others one after the other, and reads everything from the new ones.
+fn replace_the_intact_disks(seed: u64, damage: fn(&mut World, HostId)) {
     let mut plan = Plan { clients: 2, model_disks: true, ..Plan::default() };
     (plan.mix.balanced, plan.mix.objects) = (0, 60);
-    let mut c = Cluster::new(1, &plan);
+    let mut c = Cluster::new(seed, &plan);
     c.wait_up(3);
     c.create_pool_as(&PoolPlan { size: 3, min_size: 1, pg_num: 8 });
     c.load(true);
     c.run(10);
     c.settle();
-    (0..100).for_each(|_| c.world.damage_size_or_snapset(c.osds[0]));
+    (0..100).for_each(|_| damage(&mut c.world, c.osds[0]));
     for osd in [1, 2] {
         c.kill_osd(osd);
         c.run(10);
@@ -166,6 +170,19 @@ fn short_copies_and_bad_snapsets_do_not_spread_when_the_other_disks_are_replaced
     c.kill_osd(0);
     c.run(10);
     c.read_all();
+}
+
+#[test]
+fn short_copies_and_bad_snapsets_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub() {
+    replace_the_intact_disks(1, World::damage_size_or_snapset);
+}
+
+#[test]
+fn copies_with_wrong_digests_do_not_spread_when_the_other_disks_are_replaced_before_any_scrub() {
+    (1..=3).for_each(|seed| replace_the_intact_disks(seed, World::damage_contents));
+    inject(Some(Bug::IgnoredDigests));
+    let found = catch_unwind(|| replace_the_intact_disks(1, World::damage_contents));
+    assert!(found.is_err(), "a recovery that ignores digests is not noticed");
 }
 
 #[test]
