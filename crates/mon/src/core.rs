@@ -296,7 +296,7 @@ impl Mon {
     /// Whether this monitor is the leader, or a voting member that follows one.
     pub(crate) fn in_quorum(&self) -> bool {
         let follows = self.log.leader().is_some() && self.log.members().contains(self.log.me());
-        self.log.is_leading() || follows && self.log.leader() != Some(self.log.me())
+        self.log.is_leading() || follows && self.log.leader() != Some(self.log.me()) && !self.is_synchronizing()
     }
 
     fn on_message(&mut self, cx: &mut Cx, conn: ConnId, msg: Message) {

@@ -37,8 +37,8 @@ pub struct MapFetch {
 impl Mon {
     /// Passes a message to the log. A snapshot whose maps are not all there has to wait for them.
     pub(crate) fn step_log(&mut self, cx: &mut Cx, message: Message) {
-        if let Body::Snapshot { meta, data, .. } = &message.body {
-            let is_useful = message.term >= self.log.term() && meta.index > self.log.committed_index();
+        if let Body::Snapshot { data, .. } = &message.body {
+            let is_useful = self.is_useful_snapshot(&message);
             let lacking = State::maps_needed(data).filter(|needed| is_useful && !self.state.has_maps(*needed));
             if let Some(needed) = lacking {
                 let from = message.from;
@@ -54,6 +54,16 @@ impl Mon {
         self.drive(cx);
     }
 
+    fn is_useful_snapshot(&self, message: &Message) -> bool {
+        let is_newer = matches!(&message.body, Body::Snapshot { meta, .. } if meta.index > self.log.committed_index());
+        is_newer && message.term >= self.log.term()
+    }
+
+    /// Whether this monitor's state is too old to follow the leader, and it fetches a newer one.
+    pub(crate) fn is_synchronizing(&self) -> bool {
+        self.map_fetch.as_ref().is_some_and(|fetch| self.is_useful_snapshot(&fetch.snapshot))
+    }
+
     /// Asks the leader for the next maps, once `after` is durable.
     fn request_maps(&mut self, cx: &mut Cx, after: Option<Token>) {
         let Some(fetch) = &mut self.map_fetch else { return };
@@ -66,6 +76,9 @@ impl Mon {
     }
 
     pub(crate) fn fetch_maps_again(&mut self, cx: &mut Cx) {
+        if !self.is_synchronizing() {
+            self.map_fetch = None;
+        }
         if self.map_fetch.as_ref().is_some_and(|fetch| cx.now.mono.saturating_sub(fetch.asked) >= TIMEOUT) {
             self.request_maps(cx, None);
         }

@@ -48,7 +48,7 @@ impl Decode for Quorum {
     }
 }
 
-/// Members that do not answer the leader, and since when.
+/// Members that do not answer the leader or wait for a snapshot, and since when.
 pub type Absent = SortedMap<MemberId, Duration>;
 
 impl Mon {
@@ -90,7 +90,7 @@ impl Mon {
     /// Starts a new quorum: this monitor has become the leader.
     pub(crate) fn begin_quorum(&mut self, cx: &mut Cx) {
         self.membership.absent.clear();
-        let names = self.names_of(&self.log.active_members());
+        let names = self.names_of(&self.log.quorum());
         self.set_quorum(cx, names);
         let quorum = self.pending_quorum();
         let map = self.monmap();
@@ -113,10 +113,10 @@ impl Mon {
         pending.and_then(|b| denc::from_bytes(b.clone()).ok()).unwrap_or_else(|| self.quorum())
     }
 
-    /// Adds monitors that answer the leader, and removes those that have not for a while.
+    /// Adds monitors that follow the leader, and removes those that have not for a while.
     pub(crate) fn update_quorum(&mut self, cx: &mut Cx) {
         let now = cx.now.mono;
-        let active = self.log.active_members();
+        let active = self.log.quorum();
         let members: Vec<MemberId> = self.log.members().iter().collect();
         self.membership.absent.retain(|id, _| !active.contains(id) && members.contains(id));
         for id in members.iter().filter(|id| !active.contains(id)) {
@@ -133,7 +133,9 @@ impl Mon {
         };
         let ids: Vec<MemberId> = members.iter().copied().filter(is_in).collect();
         let names = self.names_of(&ids);
-        if names != self.pending_quorum().names && self.is_writeable() {
+        // Fewer could only be committed when it is no longer true.
+        let is_majority = ids.len() >= self.log.members().majority();
+        if is_majority && names != self.pending_quorum().names && self.is_writeable() {
             let gone: Vec<_> = quorum.names.iter().filter(|n| !names.contains(n)).cloned().collect();
             for name in &gone {
                 self.drop_standby(name);

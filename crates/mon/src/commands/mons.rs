@@ -157,7 +157,7 @@ impl Mon {
         let state = match (self.log.is_leading(), self.in_quorum()) {
             (true, _) => "leader",
             (_, true) => "peon",
-            _ if !self.log.members().contains(self.log.me()) => "synchronizing",
+            _ if self.is_synchronizing() || !self.log.members().contains(self.log.me()) => "synchronizing",
             _ => "electing",
         };
         // Outside of a quorum, this monitor does not know which monitors are in one.

@@ -326,8 +326,7 @@ impl Raft {
         state.progress.get(&id).is_some_and(|p| p.matched >= self.commit)
     }
 
-    /// The members that answered this leader within an election timeout, including itself: Ceph's quorum. Empty if this is
-    /// not the leader.
+    /// The members that answered this leader within an election timeout, including itself. Empty if this is not the leader.
     pub fn active_members(&self) -> Vec<MemberId> {
         let RoleState::Leader(state) = &self.role else { return Vec::new() };
         let since = state.now.saturating_sub(u64::from(self.setup.timing.election));
@@ -335,6 +334,13 @@ impl Raft {
             *m == self.setup.me || state.progress.get(m).is_some_and(|p| p.heard >= since && p.answered > 0)
         };
         self.members().iter().filter(active).collect()
+    }
+
+    /// The active members without those that need a snapshot, which cannot help to commit anything yet: Ceph's quorum.
+    pub fn quorum(&self) -> Vec<MemberId> {
+        let RoleState::Leader(state) = &self.role else { return Vec::new() };
+        let follows = |m: &MemberId| state.progress.get(m).is_none_or(|p| p.next >= self.log.first_index());
+        self.active_members().into_iter().filter(follows).collect()
     }
 
     /// The ticks for which no other member can become the leader, so that reads of the state are linearizable. A majority

@@ -83,3 +83,22 @@ fn a_member_whose_disk_is_replaced_with_an_older_copy_gets_all_entries_from_the_
         assert_eq!((net.leader(), net.is_loss_noticed(other)), (Some(leader), true), "seed {seed}");
     }
 }
+
+#[test]
+fn a_member_that_needs_a_snapshot_is_not_in_the_quorum_although_it_answers() {
+    let (mut net, leader) = three(8);
+    let other = net.members.keys().copied().find(|m| *m != leader).expect("three members");
+    net.compact = 3;
+    net.isolate(other);
+    (0..20).for_each(|_| net.propose());
+    net.run_until(3_000, |_| false);
+    net.heal();
+    let lists = |net: &Net| {
+        let raft = net.members[&leader].raft.as_ref().expect("it runs");
+        (raft.active_members().contains(&other), raft.quorum().contains(&other))
+    };
+    assert!(net.run_until(5_000, |net| lists(net).0));
+    assert_eq!(lists(&net), (true, false));
+    assert!(net.run_until(20_000, |net| lists(net).1));
+    assert!(net.members[&other].applied.len() > 10);
+}

@@ -129,7 +129,7 @@ pub struct Net {
     pub delay: u64,
     pub faults: bool,
     /// The log is compacted after this many entries.
-    compact: u64,
+    pub compact: u64,
     leaders: BTreeMap<Term, MemberId>,
     pub committed: Vec<Entry>,
     /// Values that were acknowledged to a client.
