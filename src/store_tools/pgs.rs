@@ -100,7 +100,7 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     Ok(0)
 }
 
-/// How much an import may add. The store itself refuses no metadata, and cannot be opened once that has no space.
+/// How much an import may add. The store itself would accept more than lets its OSD work.
 fn room(store: &Store) -> u64 {
     /// Like the default of `osd_failsafe_full_ratio`.
     const KEPT_PERCENT: u64 = 3;

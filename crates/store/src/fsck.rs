@@ -29,6 +29,7 @@ use crate::space::Space;
 use crate::state::Options;
 use crate::store::OpenError;
 use crate::superblock::{self, Superblock, SuperblockError};
+use crate::tree::TreeBase;
 
 /// One problem, in one line, and what can be done about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +48,8 @@ pub enum Remedy {
     CountOwners,
     /// The file `block` is shorter than it should be.
     ExtendBlock,
+    /// A raw device is too full for the replay of the log.
+    Enlarge,
     /// Other copies of the PG have the data, and can repair it.
     OtherCopy,
     /// An object of the OSD itself, such as a map, of which other OSDs have no copy. It may be outdated.
@@ -100,17 +103,29 @@ pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> 
     for device in [&devices.block, &devices.wal, &devices.kv] {
         device.drop_cached(0, device.len());
     }
-    let devices = scratch::over(devices);
     let mut used = Used::new(superblock.size);
     if let Err(e) = raw::claim(&mut used.alloc, devices.layout.reserved()) {
         found.push(finding(&e));
     }
-    let mut check = Check { devices, found: &mut found, used };
+    let mut check = Check { devices: scratch::over(devices), found: &mut found, used };
     // redb writes once more when it closes, and only then notices some kinds of damage.
     if let Err(e) = without_panic(|| check.run(superblock)).unwrap_or_else(|e| Err(e.into())) {
         check.found.push(finding(&e));
     }
+    // With a wrong map of used blocks, the device may only seem to be full.
+    let is_space_known = !found.iter().any(|f| matches!(f.1, Remedy::None | Remedy::CountOwners));
+    if is_space_known && matches!(replay_within_devices(devices, superblock), Err(OpenError::Kv(KvError::Full(_)))) {
+        let line = "the store does not open: its device has no space for the metadata in its log";
+        found.push(Finding(line.to_owned(), Remedy::Enlarge));
+    }
     found
+}
+
+/// Replays the log of a store on raw devices in memory, with no more space than they have.
+fn replay_within_devices(devices: &Devices, superblock: &Superblock) -> Result<(), OpenError> {
+    let Some(devices) = scratch::over_raw(devices)? else { return Ok(()) };
+    let base = TreeBase::open(devices.kv.clone(), Options::default().kv_cache_bytes)?;
+    recover(&devices, &base, superblock).map(drop)
 }
 
 /// Where an object is damaged, and what is wrong with the first of these blocks.

@@ -131,6 +131,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn used_blocks(&self) -> Result<Option<Bitmap>, KvError> {
         Ok(None)
     }
+    /// How much of the space that it occupies is unused, as of the last [`Self::refresh`].
+    fn unused(&self) -> u64 {
+        0
+    }
     /// Whether [`Self::set_usage`] would leave enough space for checkpoints.
     fn has_room_for_usage(&self, _used: &Bitmap) -> bool {
         true

@@ -152,6 +152,11 @@ impl Layers {
         self.active.merge(changes);
     }
 
+    /// No checkpoint of the present overlays adds more than this.
+    pub fn mem_bytes(&self) -> u64 {
+        self.frozen.iter().map(|overlay| overlay.mem_bytes() as u64).sum::<u64>() + self.active.mem_bytes() as u64
+    }
+
     pub fn scanned(&self) -> MutexGuard<'_, Scanned> {
         self.scanned.lock().unwrap_or_else(|p| p.into_inner())
     }

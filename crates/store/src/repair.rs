@@ -68,7 +68,7 @@ fn repair_files(devices: &Devices, superblock: &Superblock, disk: &str, dry_run:
         )
     });
     // A store that does not open stays as it is: nothing may overwrite what can perhaps still be read.
-    let opens = !cannot.iter().any(|f| f.1 == Remedy::None);
+    let opens = !cannot.iter().any(|f| matches!(f.1, Remedy::None | Remedy::Enlarge));
     let mut done = Repaired::default();
     let is_raw = devices.layout.is_raw();
     done.unrepaired.extend(cannot.iter().map(|f| (f.to_string(), advice(f.1, superblock, disk, is_raw))));
@@ -186,6 +186,10 @@ fn advice(remedy: Remedy, superblock: &Superblock, disk: &str, is_raw: bool) -> 
                 advice(Remedy::None, superblock, disk, is_raw)
             )
         }
+        Remedy::Enlarge => format!(
+            "no data is lost: enlarge the device and run `spirula store grow --dir {disk}`; if that is impossible, `spirula \
+             store export` can still read its PGs"
+        ),
         _ if is_raw => format!(
             "only other OSDs have this data: first try `spirula store export` for PGs that no other OSD has; then `spirula \
              disk replace OSD DEVICE`, or `spirula store wipe DEVICE --yes` and `spirula store mkfs --dir {disk} --block \

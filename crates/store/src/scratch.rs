@@ -23,11 +23,20 @@ struct Over {
     below_len: u64,
 }
 
-/// Wraps all devices, so that a store can be opened, and its log replayed, without changing it.
+/// Wraps all devices, so that a store can be opened, and its log replayed, without changing it. Its metadata
+/// has unlimited space.
 pub fn over(devices: &Devices) -> Devices {
     let Devices { block, wal, kv, volume: _, layout } = devices;
     let layout = if layout.is_raw() { Layout::Reserved(layout.reserved()) } else { Layout::Files };
     Devices { block: over_one(block), wal: over_one(wal), kv: over_one(kv), volume: Volume::new(None), layout }
+}
+
+/// As [`over`], but the metadata only has the space that the raw devices have. `None` for a store in files.
+pub fn over_raw(devices: &Devices) -> io::Result<Option<Devices>> {
+    let Layout::Raw(segments) = &devices.layout else { return Ok(None) };
+    let (block, wal) = (over_one(&devices.block), over_one(&devices.wal));
+    let segments = Arc::new(segments.copy_on(block.clone(), over_one)?);
+    Ok(Some(Devices { block, wal, kv: segments.clone(), volume: Volume::new(None), layout: Layout::Raw(segments) }))
 }
 
 pub fn over_one(below: &Arc<dyn BlockDevice>) -> Arc<dyn BlockDevice> {

@@ -83,16 +83,21 @@ impl Staged {
     pub fn spill_meta(&mut self, shared: &Shared, state: &mut State, meta: &Bytes) -> Result<SpilledMeta> {
         let blocks = (meta.len() as u64).div_ceil(BLOCK);
         // The record has 32 bits for the length.
-        let spare = shared.spare_blocks_for_spill(state).min(u64::from(u32::MAX) / BLOCK);
+        let spare = shared.spare_blocks(state).min(u64::from(u32::MAX) / BLOCK);
         let Some(runs) = (blocks <= spare).then(|| state.alloc.lock().alloc(blocks)).flatten() else {
-            for piece in self.logged.iter().chain(&self.direct) {
-                state.alloc.lock().free((piece.phys, piece.blocks));
-            }
-            return Err(SubmitError::NoSpace { wanted: blocks * BLOCK, left: spare * BLOCK });
+            return Err(self.refuse(state, blocks * BLOCK, spare * BLOCK));
         };
         let spilled = SpilledMeta::new(runs, meta);
         self.direct.extend(spilled.pieces(meta));
         Ok(spilled)
+    }
+
+    /// Undoes a transaction for which there is no space: frees the blocks that it has taken.
+    pub fn refuse(&self, state: &State, wanted: u64, left: u64) -> SubmitError {
+        for piece in self.logged.iter().chain(&self.direct) {
+            state.alloc.lock().free((piece.phys, piece.blocks));
+        }
+        SubmitError::NoSpace { wanted, left }
     }
 }
 

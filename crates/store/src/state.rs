@@ -13,7 +13,7 @@ use types::GHObject;
 use crate::alloc::Phys;
 use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
-use crate::device::Devices;
+use crate::device::{Devices, Layout};
 use crate::holes::HolePuncher;
 use crate::key;
 use crate::onode::BLOCK;
@@ -396,17 +396,27 @@ impl Shared {
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
     /// the reserve.
     pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
-        self.spare_blocks_keeping(state, reserve(self.size) / 8)
+        self.spare_blocks_keeping(state, last_reserve(self.size))
     }
 
-    /// The same for spilled changes. They stay until a checkpoint has written them again as rows, and a raw device on which
-    /// that fails could not be opened any more. Earlier ones that wait for it are among the quarantined blocks.
-    pub fn spare_blocks_for_spill(&self, state: &State) -> u64 {
-        let spare = self.spare_blocks(state);
-        match self.devices.layout.is_raw() {
-            true => spare.min(self.spare_blocks_keeping(state, 0).saturating_sub(state.pending_free) / 2),
-            false => spare,
+    /// Checks that a raw device has space for the checkpoint of so many bytes of rows, beside those that wait for one. A
+    /// checkpoint that does not fit fails in every replay too, and the store could not be opened again.
+    ///
+    /// # Errors
+    /// How much would fit.
+    pub fn check_room_for_rows(&self, state: &State, bytes: u64) -> Result<(), u64> {
+        let Layout::Raw(segments) = &self.devices.layout else { return Ok(()) };
+        if bytes < ROWS_CHECKED_MIN {
+            return Ok(());
         }
+        // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
+        let kept = state.layers.mem_bytes() + (4 * bytes).min(reserve(self.size) / 2);
+        let mut room = segments.room_keeping(last_reserve(self.size));
+        if room < kept + bytes {
+            // Some gaps are too small to be used.
+            room += state.layers.base.unused() / 2;
+        }
+        if room < kept + bytes { Err(room.saturating_sub(kept)) } else { Ok(()) }
     }
 
     /// The blocks that may be taken for work that can be left undone: not the last ones, of the store or of its file system.
@@ -433,10 +443,17 @@ const CHUNK_CACHE_MAX: usize = 32 << 20;
 const CACHE_MIN: usize = 28 << 20;
 /// The minimum size of the log file, unless the ring is smaller.
 const LOG_MIN: u64 = 4 << 20;
+/// Fewer bytes of rows than this are never refused: deletions must get through on a full disk.
+const ROWS_CHECKED_MIN: u64 = 32 << 10;
 /// How many of the largest records the log has space for.
 const RECORDS_PER_LOG: u64 = 8;
 
 /// Space that only checkpoints and deletes may use, so that they work on a full disk.
 pub fn reserve(size: u64) -> u64 {
     (size / 32).min(64 << 20)
+}
+
+/// The part of it that even the OSD's own objects leave to checkpoints.
+fn last_reserve(size: u64) -> u64 {
+    reserve(size) / 8
 }

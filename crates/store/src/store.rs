@@ -442,7 +442,11 @@ impl Store {
         match self.try_submit(token, txn, &packed) {
             Err(SubmitError::NoSpace { .. }) => {
                 // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
-                if shared.read_state().pending_free > 0 {
+                let state = shared.read_state();
+                // On a raw device, rows that wait for a checkpoint count with more than they will take.
+                let may_gain = state.pending_free > 0 || shared.devices.layout.is_raw() && state.layers.mem_bytes() > 0;
+                drop(state);
+                if may_gain {
                     reclaim(&|| false)?;
                 }
                 self.try_submit(token, txn, &packed)
@@ -477,6 +481,7 @@ impl Store {
         let state = &mut *state;
         let mut staged = Stage::run(shared, state, changes, txn, packed)?;
         let meta = changes.encode(state.next_id);
+        let row_bytes = meta.len() as u64;
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {
                 let spilled = staged.spill_meta(shared, state, &meta)?;
@@ -485,6 +490,7 @@ impl Store {
             }
             false => Meta::Inline(meta),
         };
+        shared.check_room_for_rows(state, row_bytes).map_err(|left| staged.refuse(state, row_bytes, left))?;
         let record = Record::new(meta, std::mem::take(&mut staged.logged));
         let pieces = record.pieces.iter().chain(&staged.direct);
         shared.lock_pending().extend(pieces.map(|p| (p.phys, p.clone())));

@@ -56,6 +56,8 @@ fn blocks_on_main(pieces: &[Piece]) -> u64 {
 pub struct Segments {
     block: Arc<dyn BlockDevice>,
     db: Option<Arc<dyn BlockDevice>>,
+    /// The superblock that `db` had when it was opened.
+    db_label: Option<Label>,
     map: RwLock<Map>,
     /// Blocks of a segment.
     segment: u64,
@@ -113,6 +115,7 @@ impl Segments {
             fixed: fixed(&label),
             db_space: db.as_ref().map(space_of).transpose()?,
             wal: None,
+            db_label: db.as_ref().map(|(_, label)| (*label).clone()),
             db: db.map(|(device, _)| device),
             block,
             map: RwLock::new(Map::new(kv, !complete)),
@@ -123,6 +126,16 @@ impl Segments {
             block_space: Mutex::default(),
             discards: OnceLock::new(),
         })
+    }
+
+    /// The same metadata on what `wrap` makes of its devices. `block` is that of the main one.
+    pub fn copy_on(
+        &self,
+        block: Arc<dyn BlockDevice>,
+        wrap: fn(&Arc<dyn BlockDevice>) -> Arc<dyn BlockDevice>,
+    ) -> io::Result<Self> {
+        let db = self.db.as_ref().zip(self.db_label.as_ref()).map(|(device, label)| (wrap(device), label));
+        Self::new(block, db, locked(&self.label).clone(), true)
     }
 
     /// From now on, the device is told which space is free.
@@ -186,6 +199,16 @@ impl Segments {
         let map = self.read_map();
         let fixed: u64 = self.fixed.iter().map(|blocks| blocks.end - blocks.start).sum();
         fixed + map.on_main + blocks_on_main(&map.dropped)
+    }
+
+    /// How much the metadata can grow if this much stays free on the main device.
+    pub fn room_keeping(&self, bytes: u64) -> u64 {
+        let room = |(on, kept): (Role, u64)| {
+            let space = self.space(on)?;
+            let space = space.lock();
+            Some((space.blocks() - space.used()).saturating_sub(kept) / self.segment * self.segment * BLOCK)
+        };
+        [(Role::Db, 0), (Role::Block, bytes / BLOCK)].into_iter().filter_map(room).sum()
     }
 
     /// The space on the device for metadata, if there is one.
@@ -401,11 +424,7 @@ pub fn claim(free: &mut Allocator, ranges: impl IntoIterator<Item = Range<u64>>)
 
 impl BlockDevice for Segments {
     fn room_to_grow(&self) -> Option<u64> {
-        let free = |space: SharedAllocator| {
-            let space = space.lock();
-            (space.blocks() - space.used()) / self.segment * self.segment * BLOCK
-        };
-        Some([Role::Db, Role::Block].into_iter().filter_map(|on| self.space(on)).map(free).sum())
+        Some(self.room_keeping(0))
     }
 
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {

@@ -356,6 +356,12 @@ impl KvBase for TreeBase {
         usage::of_version(&self.storage, &durable).map(Some)
     }
 
+    fn unused(&self) -> u64 {
+        let used: u64 = self.visible().version.blobs().map(|blob| blob.len.next_multiple_of(CELL)).sum();
+        let device = self.storage.device();
+        device.allocated().max(device.len()).saturating_sub(used)
+    }
+
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {
         used.encoded_len() <= self.lock().room_to_merge()
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
-use store::{Options, Store, Superblock};
+use store::{Options, Remedy, Role, Store, Superblock};
 use types::GHObject;
 
 use crate::gen_txn::{Rng, first_txn, object, superblock};
@@ -157,4 +157,60 @@ fn a_large_change_is_refused_if_its_checkpoint_would_not_fit() {
         store.close().unwrap();
         check(&disk);
     }
+}
+
+/// A raw disk that is full of data, with a log that has room for more metadata than the disk has.
+fn full_of_data(others: &[(Role, u64)]) -> (SimDisk, Store) {
+    let disk = SimDisk::raw(SIZE, 32 * MIB, others);
+    let store = open(&disk);
+    store.submit(0, &first_txn()).unwrap();
+    for n in (1000..).take_while(|_| store.statfs().available > MIB) {
+        run(&store, write(object(n), 1 << 20));
+    }
+    store.close().unwrap();
+    let store = open(&disk);
+    (disk, store)
+}
+
+/// Something like the log of a PG.
+fn log_of(n: u64, entries: usize, rng: &mut Rng) -> Transaction {
+    let mut random = |len| (0..len).map(|_| rng.next() as u8).collect::<Vec<u8>>();
+    let keys = (0..entries).map(|_| (random(30).into(), random(200).into())).collect();
+    Transaction { ops: vec![TxOp::OmapSet { coll: COLL, oid: object(n), keys }] }
+}
+
+#[test]
+fn rows_are_refused_while_the_store_can_still_start_and_delete() {
+    for others in [&[][..], &[(Role::Db, 64 * MIB)]] {
+        let ((disk, store), mut rng) = (full_of_data(others), Rng(5));
+        let fits = |n: &u64| store.submit(0, &log_of(*n, 3000, &mut rng)).is_ok() && store.commit_step().is_ok();
+        let accepted = (0..100).take_while(fits).count() as u64;
+        assert!(accepted > 2 + 20 * others.len() as u64 && accepted < 100, "{accepted}");
+        let disk = disk.crash(CrashLoss::All, &mut |_| 0);
+        check(&disk);
+        let store = open(&disk);
+        assert_eq!(store.whole_omap(COLL, &object(accepted - 1)).unwrap().len(), 3000);
+        let mut map = object(0);
+        map.hobj.pool = -1;
+        run(&store, write(map, 64 << 10));
+        // The next attempt gets these blocks without waiting for a checkpoint.
+        (1000..1010).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
+        store.submit(0, &log_of(accepted, 3000, &mut rng)).unwrap();
+        store.close().unwrap();
+        check(&disk);
+    }
+}
+
+#[test]
+fn fsck_says_if_the_replay_has_no_space() {
+    let ((disk, store), mut rng) = (full_of_data(&[]), Rng(6));
+    (0..400).for_each(|n| store.submit(0, &log_of(n, 100, &mut rng)).unwrap());
+    // A checkpoint may fail already.
+    let _ = store.commit_step();
+    let disk = disk.crash(CrashLoss::None, &mut |_| 0);
+    let (devices, superblock) = parts(&disk);
+    let ops = disk.ops();
+    let remedies: Vec<Remedy> = store::fsck_devices(&devices, &superblock).iter().map(|f| f.1).collect();
+    assert_eq!((remedies, disk.ops()), (vec![Remedy::Enlarge], ops));
+    assert!(Store::open_devices(devices, Options::default(), "sim", &superblock).is_err());
 }
