@@ -46,3 +46,11 @@ fn what_is_said_of_recorded_clusters_is_what_is_true_of_them() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
+
+#[test]
+fn a_disk_that_is_only_full_need_not_be_replaced() {
+    let recorded = include_str!("../testdata/store-failed.txt");
+    let text = played(&recorded.replace("Input/output error (os error 5)", "No space left on device (os error 28)"));
+    let said = &text[parts(&text).0.len()..];
+    assert!(said.contains("after you have made room") && !said.contains("replaced its disk"), "{said}");
+}

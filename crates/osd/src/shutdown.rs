@@ -52,8 +52,8 @@ impl Osd {
         let me = self.setup.whoami;
         let advice = if ["no space", "quota exceeded"].iter().any(|words| why.to_lowercase().contains(words)) {
             format!(
-                "The disk is full: free space (`rados rm --force-full`), add an OSD, or give this one a larger disk. If \
-                 osd.{me} stops again when it starts, run `ceph osd out {me}` first, so that it gets no further PGs"
+                "The disk is full: free space or enlarge it, or run `ceph osd out {me}` so that it gets no further PGs; then \
+                 start osd.{me} again"
             )
         } else {
             format!("Check the disk; after replacing it, start osd.{me} again, and it recovers its data from its peers")

@@ -206,6 +206,13 @@ fn start_osds(f: &Facts, osds: &[OsdId], then: &str) -> Vec<Advice> {
             ),
             safety::stop(f, *osd),
         ),
+        _ if f.ran_out_of_space(*osd) => Advice::new(
+            Command::start_osd(f, *osd),
+            format!(
+                "starts osd.{osd}, after you have made room on its disk, or marked it out so that it gets no further PGs; {then}"
+            ),
+            safety::start_osd(),
+        ),
         _ if f.store_error(*osd).is_some() => Advice::new(
             Command::start_osd(f, *osd),
             format!("starts osd.{osd}, after you have checked or replaced its disk; {then}"),

@@ -306,6 +306,12 @@ impl Facts {
         (at + SHUTDOWN_SECS >= down_since).then_some(why)
     }
 
+    /// Whether an OSD is down because its store had no space.
+    pub fn ran_out_of_space(&self, osd: OsdId) -> bool {
+        let why = self.store_error(osd).unwrap_or_default().to_lowercase();
+        why.contains("no space") || why.contains("quota exceeded")
+    }
+
     /// Whether an OSD is down because its disk hangs.
     pub fn has_hanging_disk(&self, osd: OsdId) -> bool {
         let down_since = self.osds.get(&osd).filter(|o| !o.up && !self.is_dead(osd)).and_then(|o| o.down_stamp);
