@@ -98,10 +98,14 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
     let store = store_of(&data);
     let at = store.display();
     let full = |e: &dyn std::fmt::Display| match std::fs::read_link(data.join("block")) {
-        Ok(disk) => format!("{at}: {e}: {} is full; enlarge it, or {}", disk.display(), replace_store(dir, daemon)),
+        Ok(disk) => format!(
+            "{at}: {e}: {} is full, but no data is lost: enlarge it, or save its PGs with `spirula store export`; {}",
+            disk.display(),
+            replace_store(dir, daemon)
+        ),
         Err(_) => format!(
-            "{at}: {e}: the file system has no space for what the store must write first; free some, then run `spirula \
-             start {daemon} --dir {dir}`"
+            "{at}: {e}: the file system has no space for what the store must write first; free some or enlarge it, then \
+             run `spirula start {daemon} --dir {dir}`"
         ),
     };
     let io = |e: &std::io::Error| match e.kind() {

@@ -131,7 +131,7 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn used_blocks(&self) -> Result<Option<Bitmap>, KvError> {
         Ok(None)
     }
-    /// How much of the space that it occupies is unused, as of the last [`Self::refresh`].
+    /// How much of the space that it occupies can take new rows, as of the last [`Self::refresh`].
     fn unused(&self) -> u64 {
         0
     }

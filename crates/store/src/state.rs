@@ -13,7 +13,7 @@ use types::GHObject;
 use crate::alloc::Phys;
 use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
-use crate::device::{Devices, Layout};
+use crate::device::Devices;
 use crate::holes::HolePuncher;
 use crate::key;
 use crate::onode::BLOCK;
@@ -405,15 +405,14 @@ impl Shared {
     /// # Errors
     /// How much would fit.
     pub fn check_room_for_rows(&self, state: &State, bytes: u64) -> Result<(), u64> {
-        let Layout::Raw(segments) = &self.devices.layout else { return Ok(()) };
-        if bytes < ROWS_CHECKED_MIN {
+        if bytes < ROWS_CHECKED_MIN || !self.devices.layout.is_raw() {
             return Ok(());
         }
         // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
         let kept = state.layers.mem_bytes() + (4 * bytes).min(reserve(self.size) / 2);
-        let mut room = segments.room_keeping(last_reserve(self.size));
+        let mut room = self.devices.kv.room_to_grow().unwrap_or(u64::MAX);
         if room < kept + bytes {
-            // Some gaps are too small to be used.
+            // A merge may take the other half.
             room += state.layers.base.unused() / 2;
         }
         if room < kept + bytes { Err(room.saturating_sub(kept)) } else { Ok(()) }
@@ -454,6 +453,6 @@ pub fn reserve(size: u64) -> u64 {
 }
 
 /// The part of it that even the OSD's own objects leave to checkpoints.
-fn last_reserve(size: u64) -> u64 {
+pub fn last_reserve(size: u64) -> u64 {
     reserve(size) / 8
 }

@@ -357,9 +357,14 @@ impl KvBase for TreeBase {
     }
 
     fn unused(&self) -> u64 {
-        let used: u64 = self.visible().version.blobs().map(|blob| blob.len.next_multiple_of(CELL)).sum();
+        let mut blobs: Vec<Blob> = self.visible().version.blobs().collect();
+        blobs.sort_unstable_by_key(|blob| blob.cell);
         let device = self.storage.device();
-        device.allocated().max(device.len()).saturating_sub(used)
+        let starts = std::iter::once(CELL).chain(blobs.iter().map(|blob| blob.end().next_multiple_of(CELL)));
+        let ends = blobs.iter().map(|blob| u64::from(blob.cell) * CELL).chain([device.allocated().max(device.len())]);
+        // A full segment does not fit into smaller gaps.
+        let gaps = starts.zip(ends).map(|(start, end)| end.saturating_sub(start));
+        gaps.filter(|gap| *gap > SEGMENT_BYTES as u64).sum()
     }
 
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {

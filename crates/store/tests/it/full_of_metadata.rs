@@ -185,7 +185,7 @@ fn rows_are_refused_while_the_store_can_still_start_and_delete() {
         let ((disk, store), mut rng) = (full_of_data(others), Rng(5));
         let fits = |n: &u64| store.submit(0, &log_of(*n, 3000, &mut rng)).is_ok() && store.commit_step().is_ok();
         let accepted = (0..100).take_while(fits).count() as u64;
-        assert!(accepted > 2 + 20 * others.len() as u64 && accepted < 100, "{accepted}");
+        assert!(accepted > 1 + 20 * others.len() as u64 && accepted < 100, "{accepted}");
         let disk = disk.crash(CrashLoss::All, &mut |_| 0);
         check(&disk);
         let store = open(&disk);
@@ -198,6 +198,25 @@ fn rows_are_refused_while_the_store_can_still_start_and_delete() {
         store.submit(0, &log_of(accepted, 3000, &mut rng)).unwrap();
         store.close().unwrap();
         check(&disk);
+    }
+}
+
+#[test]
+fn rows_and_their_merges_leave_space_for_maps() {
+    for (entries, others) in [(150, &[][..]), (1500, &[(Role::Db, 64 * MIB)])] {
+        let ((disk, mut store), mut rng, mut n) = (full_of_data(others), Rng(7), 0);
+        for start in 0..4 {
+            while store.submit(0, &log_of(n, entries, &mut rng)).is_ok() {
+                store.commit_step().unwrap();
+                n += 1;
+            }
+            store.commit_step().unwrap();
+            drop(store);
+            store = open(&disk);
+            let mut map = object(start);
+            map.hobj.pool = -1;
+            run(&store, write(map, 64 << 10));
+        }
     }
 }
 
