@@ -40,7 +40,7 @@ pub fn find(f: &Facts, found: &mut Vec<Finding>) {
             history.failures += 1;
             let reason = event.rsplit_once('(').map(|(_, reason)| reason.trim_end_matches(')'));
             history.last_reason = reason.unwrap_or_default().to_owned();
-        } else if event.ends_with("boot") {
+        } else if event.ends_with("boot") && history.boots < history.failures {
             history.boots += 1;
         }
     }
@@ -61,6 +61,10 @@ fn finding(f: &Facts, osd: OsdId, history: &History) -> Finding {
         false => format!("osd.{osd} is flapping: marked down {failures} times and back {boots} times in {period}."),
     };
     let state = if f.is_up(osd) { "up" } else { "down" };
+    let does = "shows which of its heartbeats are slow, by peer and network";
+    let network = Advice::new(Command::ask_osd(osd, "dump_osd_network"), does, safety::read_only());
+    let does = format!("moves the data of osd.{osd} to other OSDs, so that you can stop and examine it");
+    let out = Advice::new(Command::out(osd), does, safety::out(f, osd)).with_risk(RECOVERY_TRAFFIC);
     Finding {
         evidence: vec![format!("last failure: {last_reason}"), format!("now {state}, on host {}", f.host_of(osd))],
         data: "not affected, but its PGs peer and recover each time".into(),
@@ -69,19 +73,7 @@ fn finding(f: &Facts, osd: OsdId, history: &History) -> Finding {
             true => format!("will not help: {} says why", f.log_of(&format!("osd.{osd}"))),
             false => "will not help: check its network, disk and memory".to_owned(),
         }),
-        advice: vec![
-            Advice::new(
-                Command::ask_osd(osd, "dump_osd_network"),
-                "shows which of its heartbeats are slow, by peer and network",
-                safety::read_only(),
-            ),
-            Advice::new(
-                Command::out(osd),
-                format!("moves the data of osd.{osd} to other OSDs, so that you can stop and examine it"),
-                safety::out(f, osd),
-            )
-            .with_risk(RECOVERY_TRAFFIC),
-        ],
+        advice: (f.is_up(osd) && !crashes).then_some(network).into_iter().chain([out]).collect(),
         osds: vec![osd],
         ..Finding::new("flapping", Severity::Warning, sentence)
     }
