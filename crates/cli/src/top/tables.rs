@@ -57,7 +57,7 @@ impl View {
         match self {
             Self::Osds => "There are no OSDs.",
             Self::Pools => "There are no pools.",
-            Self::Images => "No image is in use. It takes some seconds until the load of an image is known.",
+            Self::Images => "No image is known to be in use. It takes some seconds until its load shows.",
             Self::Clients => "No client is connected.",
             Self::SlowOps => "No operation is slow (`osd_op_complaint_time`).",
             Self::Explain => "",
@@ -214,14 +214,18 @@ pub fn images(stats: &Value) -> Vec<Row> {
     items(&stats["stats"]).filter_map(Value::as_object).flatten().map(row).collect()
 }
 
-/// From the `sessions` of each monitor.
+/// From the `sessions` of each monitor. A client may have one with several of them, and tell only one its host.
 pub fn clients(sessions: &[Value]) -> Vec<Row> {
     let row = |s: &Value| {
         let addr = &s["socket_addr"];
         let address = format!("{}/{}", addr["addr"].as_str().unwrap_or_default(), addr["nonce"]);
         vec![Cell::text(&s["name"]), Cell::text(&s["entity_name"]), Cell::text(&s["remote_host"]), Cell::Text(address)]
     };
-    sessions.iter().flat_map(items).filter(|s| s["con_type"] == "client").map(row).collect()
+    let mut all: Vec<&Value> = sessions.iter().flat_map(items).filter(|s| s["con_type"] == "client").collect();
+    let lacks_host = |s: &Value| s["remote_host"].as_str().is_none_or(str::is_empty);
+    all.sort_by_key(|s| (s["name"].as_str(), s["socket_addr"]["nonce"].as_u64(), lacks_host(s)));
+    all.dedup_by(|a, b| a["name"] == b["name"] && a["socket_addr"] == b["socket_addr"]);
+    all.into_iter().map(row).collect()
 }
 
 pub fn slow_ops(facts: &Facts) -> Vec<Row> {
@@ -242,6 +246,15 @@ mod tests {
 
     fn shown(rows: &[Row]) -> Vec<String> {
         rows.iter().map(|row| row.iter().map(Cell::shown).collect::<Vec<_>>().join(" | ")).collect()
+    }
+
+    #[test]
+    fn a_client_of_several_monitors_is_listed_once() {
+        let at = |host: &str| {
+            json!([{"name": "client.7", "entity_name": "client.admin", "con_type": "client", "remote_host": host,
+                "socket_addr": {"addr": "127.0.0.1:0", "nonce": 5}}])
+        };
+        assert_eq!(shown(&clients(&[at(""), at("vm"), at("")])), ["client.7 | client.admin | vm | 127.0.0.1:0/5"]);
     }
 
     #[test]
