@@ -52,6 +52,16 @@ def rados_refuses_a_removal_that_may_be_meant_otherwise(t):
 
 
 @test
+def rados_cleanup_removes_what_an_interrupted_bench_has_left(t):
+    io = t.io(pgs=1)
+    io.write_full('benchmark_data_elsewhere_1_object0', b'of another host')
+    ours(t, io, 'bench', '1', 'write', '-b', '4096', '-t', '1', '--no-cleanup')
+    io.remove_object('benchmark_last_metadata')
+    ours(t, io, 'cleanup')
+    assert [o.key for o in io.list_objects()] == ['benchmark_data_elsewhere_1_object0']
+
+
+@test
 def rados_put_at_offset_0_keeps_the_rest(t):
     io = t.io(pgs=1)
     io.write_full('o', b'0123')

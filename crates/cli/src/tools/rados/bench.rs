@@ -430,10 +430,11 @@ fn remove(ctx: &mut Ctx, mut waiting: impl Iterator<Item = ObjectOp>) -> Outcome
     Ok(())
 }
 
-/// Removes the objects of a run; with `--prefix`, all objects whose names start with it.
+/// Removes the objects of a run; with `--prefix`, all objects whose names start with it. A run that was interrupted has no
+/// record: then those of all runs from this host are removed (Ceph: `ObjBencher::clean_up`).
 pub(super) fn cleanup(ctx: &mut Ctx) -> Outcome {
     let record = ctx.o.run_name.clone().unwrap_or_else(|| LAST_RUN.to_owned());
-    let prefix = ctx.o.prefix.clone().unwrap_or_else(|| PREFIX.to_owned());
+    let prefix = ctx.o.prefix.clone().unwrap_or_else(|| format!("{PREFIX}_{}_", super::super::hostname()));
     if !prefix.starts_with(PREFIX) {
         return Err(Failure(format!("Specified --prefix invalid, it must begin with \"{PREFIX}\""), 1));
     }
@@ -444,13 +445,12 @@ pub(super) fn cleanup(ctx: &mut Ctx) -> Outcome {
         let op = ctx.object(&record).remove();
         return ctx.run(op, "error during cleanup").map(drop);
     }
-    if ctx.o.prefix.is_none() {
-        // No benchmark has left anything.
+    let nspace = if ctx.o.all { ALL_NAMESPACES.to_vec() } else { ctx.o.nspace.clone() };
+    let objects = ctx.objects_with_prefix(&nspace, &prefix)?;
+    if objects.is_empty() && ctx.o.prefix.is_none() {
         return Ok(());
     }
     outln!("Warning: using slow linear search");
-    let nspace = if ctx.o.all { ALL_NAMESPACES.to_vec() } else { ctx.o.nspace.clone() };
-    let objects = ctx.objects_with_prefix(&nspace, &prefix)?;
     remove(ctx, objects.into_iter())
 }
 
