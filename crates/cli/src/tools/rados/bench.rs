@@ -445,7 +445,8 @@ pub(super) fn cleanup(ctx: &mut Ctx) -> Outcome {
         let op = ctx.object(&record).remove();
         return ctx.run(op, "error during cleanup").map(drop);
     }
-    let nspace = if ctx.o.all { ALL_NAMESPACES.to_vec() } else { ctx.o.nspace.clone() };
+    // Other namespaces may have runs with a record.
+    let nspace = if ctx.o.all && ctx.o.prefix.is_some() { ALL_NAMESPACES.to_vec() } else { ctx.o.nspace.clone() };
     let objects = ctx.objects_with_prefix(&nspace, &prefix)?;
     if objects.is_empty() && ctx.o.prefix.is_none() {
         return Ok(());
