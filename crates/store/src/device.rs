@@ -111,7 +111,7 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn allocated(&self) -> u64 {
         self.len()
     }
-    /// How much more it should occupy at most; `None` if that is unknown, or there is no limit.
+    /// How much more it can occupy; `None` if that is unknown, or there is no limit.
     fn room_to_grow(&self) -> Option<u64> {
         None
     }

@@ -45,6 +45,12 @@ impl Overlay {
         rows + self.drops.len() * size_of::<(Table, u64)>() + (self.taken.len() + self.freed.len()) * size_of::<Run>()
     }
 
+    /// The size of the rows that it sets, without those that it removes.
+    pub fn bytes_set(&self) -> u64 {
+        let rows = Table::ALL.into_iter().flat_map(|table| self.rows(table));
+        rows.filter_map(|(key, value)| Some((key.len() + value?.len()) as u64)).sum()
+    }
+
     /// Removes all changes, but keeps enough memory for those of a small transaction.
     pub fn clear(&mut self) {
         self.rows.iter_mut().for_each(RowMap::clear);
@@ -152,7 +158,7 @@ impl Layers {
         self.active.merge(changes);
     }
 
-    /// No checkpoint of the present overlays adds more than this.
+    /// Approximate memory use of the overlays. Their rows take less in a checkpoint.
     pub fn mem_bytes(&self) -> u64 {
         self.frozen.iter().map(|overlay| overlay.mem_bytes() as u64).sum::<u64>() + self.active.mem_bytes() as u64
     }

@@ -83,7 +83,7 @@ impl Staged {
     pub fn spill_meta(&mut self, shared: &Shared, state: &mut State, meta: &Bytes) -> Result<SpilledMeta> {
         let blocks = (meta.len() as u64).div_ceil(BLOCK);
         // The record has 32 bits for the length.
-        let spare = shared.spare_blocks(state).min(u64::from(u32::MAX) / BLOCK);
+        let spare = shared.spare_blocks_for_spill(state).min(u64::from(u32::MAX) / BLOCK);
         let Some(runs) = (blocks <= spare).then(|| state.alloc.lock().alloc(blocks)).flatten() else {
             return Err(self.refuse(state, blocks * BLOCK, spare * BLOCK));
         };

@@ -13,11 +13,11 @@ use types::GHObject;
 use crate::alloc::Phys;
 use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
-use crate::device::Devices;
+use crate::device::{Devices, Layout};
 use crate::holes::HolePuncher;
 use crate::key;
 use crate::onode::BLOCK;
-use crate::overlay::Layers;
+use crate::overlay::{Layers, Overlay};
 use crate::pack::Packer;
 use crate::prefetch::Coldness;
 use crate::raw::SharedAllocator;
@@ -396,26 +396,39 @@ impl Shared {
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
     /// the reserve.
     pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
-        self.spare_blocks_keeping(state, last_reserve(self.size))
+        self.spare_blocks_keeping(state, reserve(self.size) / 8)
     }
 
-    /// Checks that a raw device has space for the checkpoint of so many bytes of rows, beside those that wait for one. A
+    /// The same for spilled changes. They stay until a checkpoint has written them again as rows, which may be too large for
+    /// the gaps in the metadata. Earlier ones that wait for it are among the quarantined blocks.
+    pub fn spare_blocks_for_spill(&self, state: &State) -> u64 {
+        let spare = self.spare_blocks(state);
+        match self.devices.layout.is_raw() {
+            true => spare.min(self.spare_blocks_keeping(state, 0).saturating_sub(state.pending_free) / 2),
+            false => spare,
+        }
+    }
+
+    /// Checks that a raw device has space for the checkpoint of the rows that are set, beside those that wait for one. A
     /// checkpoint that does not fit fails in every replay too, and the store could not be opened again.
     ///
     /// # Errors
-    /// How much would fit.
-    pub fn check_room_for_rows(&self, state: &State, bytes: u64) -> Result<(), u64> {
-        if bytes < ROWS_CHECKED_MIN || !self.devices.layout.is_raw() {
+    /// Their size, and how much would fit.
+    pub fn check_room_for_rows(&self, state: &State, changes: &Overlay) -> Result<(), (u64, u64)> {
+        let Layout::Raw(segments) = &self.devices.layout else { return Ok(()) };
+        let bytes = if (changes.mem_bytes() as u64) < ROWS_CHECKED_MIN { 0 } else { changes.bytes_set() };
+        if bytes < ROWS_CHECKED_MIN {
             return Ok(());
         }
         // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
         let kept = state.layers.mem_bytes() + (4 * bytes).min(reserve(self.size) / 2);
-        let mut room = self.devices.kv.room_to_grow().unwrap_or(u64::MAX);
+        // Merges need some space, and the OSD cannot start without writing maps.
+        let mut room = segments.room_keeping(reserve(self.size) / 4);
         if room < kept + bytes {
             // A merge may take the other half.
             room += state.layers.base.unused() / 2;
         }
-        if room < kept + bytes { Err(room.saturating_sub(kept)) } else { Ok(()) }
+        if room < kept + bytes { Err((bytes, room.saturating_sub(kept))) } else { Ok(()) }
     }
 
     /// The blocks that may be taken for work that can be left undone: not the last ones, of the store or of its file system.
@@ -442,7 +455,7 @@ const CHUNK_CACHE_MAX: usize = 32 << 20;
 const CACHE_MIN: usize = 28 << 20;
 /// The minimum size of the log file, unless the ring is smaller.
 const LOG_MIN: u64 = 4 << 20;
-/// Fewer bytes of rows than this are never refused: deletions must get through on a full disk.
+/// A transaction may always set fewer bytes of rows than this: deletions set some too, and must work on a full disk.
 const ROWS_CHECKED_MIN: u64 = 32 << 10;
 /// How many of the largest records the log has space for.
 const RECORDS_PER_LOG: u64 = 8;
@@ -450,9 +463,4 @@ const RECORDS_PER_LOG: u64 = 8;
 /// Space that only checkpoints and deletes may use, so that they work on a full disk.
 pub fn reserve(size: u64) -> u64 {
     (size / 32).min(64 << 20)
-}
-
-/// The part of it that even the OSD's own objects leave to checkpoints.
-pub fn last_reserve(size: u64) -> u64 {
-    reserve(size) / 8
 }

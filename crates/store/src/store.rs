@@ -481,7 +481,6 @@ impl Store {
         let state = &mut *state;
         let mut staged = Stage::run(shared, state, changes, txn, packed)?;
         let meta = changes.encode(state.next_id);
-        let row_bytes = meta.len() as u64;
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {
                 let spilled = staged.spill_meta(shared, state, &meta)?;
@@ -490,7 +489,9 @@ impl Store {
             }
             false => Meta::Inline(meta),
         };
-        shared.check_room_for_rows(state, row_bytes).map_err(|left| staged.refuse(state, row_bytes, left))?;
+        shared
+            .check_room_for_rows(state, &changes.overlay)
+            .map_err(|(bytes, left)| staged.refuse(state, bytes, left))?;
         let record = Record::new(meta, std::mem::take(&mut staged.logged));
         let pieces = record.pieces.iter().chain(&staged.direct);
         shared.lock_pending().extend(pieces.map(|p| (p.phys, p.clone())));

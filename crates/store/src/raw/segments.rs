@@ -23,7 +23,6 @@ use crate::onode::BLOCK;
 use crate::raw::discard::Discards;
 use crate::raw::label::{KvSpace, Label, PLACES, Piece, Role};
 use crate::raw::{label, space::SharedAllocator};
-use crate::state::last_reserve;
 
 /// How much is written at once when a segment is filled with zeros.
 const ZEROS: usize = 1 << 20;
@@ -200,6 +199,16 @@ impl Segments {
         let map = self.read_map();
         let fixed: u64 = self.fixed.iter().map(|blocks| blocks.end - blocks.start).sum();
         fixed + map.on_main + blocks_on_main(&map.dropped)
+    }
+
+    /// How much the metadata can grow if this much stays free on the main device.
+    pub fn room_keeping(&self, bytes: u64) -> u64 {
+        let room = |(on, kept): (Role, u64)| {
+            let space = self.space(on)?;
+            let space = space.lock();
+            Some((space.blocks() - space.used()).saturating_sub(kept) / self.segment * self.segment * BLOCK)
+        };
+        [(Role::Db, 0), (Role::Block, bytes / BLOCK)].into_iter().filter_map(room).sum()
     }
 
     /// The space on the device for metadata, if there is one.
@@ -415,14 +424,7 @@ pub fn claim(free: &mut Allocator, ranges: impl IntoIterator<Item = Range<u64>>)
 
 impl BlockDevice for Segments {
     fn room_to_grow(&self) -> Option<u64> {
-        let room = |(on, kept): (Role, u64)| {
-            let space = self.space(on)?;
-            let space = space.lock();
-            Some((space.blocks() - space.used()).saturating_sub(kept) / self.segment * self.segment * BLOCK)
-        };
-        // The OSD cannot start without writing maps.
-        let kept = 2 * last_reserve(self.block.len()) / BLOCK;
-        Some([(Role::Db, 0), (Role::Block, kept)].into_iter().filter_map(room).sum())
+        Some(self.room_keeping(0))
     }
 
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {

@@ -221,6 +221,29 @@ fn rows_and_their_merges_leave_space_for_maps() {
 }
 
 #[test]
+fn rows_can_be_removed_after_others_were_refused() {
+    for others in [&[][..], &[(Role::Db, 64 * MIB)]] {
+        let ((disk, store), mut rng, mut n) = (full_of_data(others), Rng(8), 0);
+        for entries in [1500, 150] {
+            while store.submit(0, &log_of(n, entries, &mut rng)).is_ok() {
+                store.commit_step().unwrap();
+                n += 1;
+            }
+        }
+        let keys = store.whole_omap(COLL, &object(0)).unwrap().into_iter().map(|(key, _)| key).collect();
+        run(&store, TxOp::OmapRm { coll: COLL, oid: object(0), keys });
+        (1..n).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
+        store.close().unwrap();
+        let store = open(&disk);
+        store.commit_step().unwrap();
+        // Without that device, there were too few rows to be worth a merge.
+        assert!(store.submit(0, &log_of(n, 1500, &mut rng)).is_ok() || others.is_empty());
+        store.close().unwrap();
+        check(&disk);
+    }
+}
+
+#[test]
 fn fsck_says_if_the_replay_has_no_space() {
     let ((disk, store), mut rng) = (full_of_data(&[]), Rng(6));
     (0..400).for_each(|n| store.submit(0, &log_of(n, 100, &mut rng)).unwrap());
