@@ -231,6 +231,11 @@ pub trait ObjectRead {
     /// Total and used space.
     fn statfs(&self) -> Statfs;
 
+    /// About how much space the changes of metadata will take that [`Self::statfs`] counts only after the next checkpoint.
+    fn unsaved_metadata(&self) -> u64 {
+        0
+    }
+
     /// The space on the devices for metadata and log, if there are any.
     fn faster_devices(&self) -> FasterDevices;
 

@@ -133,6 +133,10 @@ impl<T: ReadThrough> ObjectRead for T {
         self.below().statfs()
     }
 
+    fn unsaved_metadata(&self) -> u64 {
+        self.below().unsaved_metadata()
+    }
+
     fn compression_counts(&self) -> CompressionCounts {
         self.below().compression_counts()
     }

@@ -1,7 +1,7 @@
 //! `Started/Primary/Active`: from activation to clean. What lies between, recovery and backfill with their
 //! reservations, is in `reserve`.
 
-use messages::{MOSDPGInfo2, MOSDPGLog, MOSDPGRemove};
+use messages::{MOSDPGInfo2, MOSDPGLog, MOSDPGRemove, Message};
 use node::Level;
 use osdmap::OsdMap;
 use types::pool::flag;
@@ -12,6 +12,7 @@ use crate::env::{Env, PgOutput};
 use crate::given_up::GivenUp;
 use crate::interval::members;
 use crate::lease::Readable;
+use crate::log_admission::TAKES_REFUSAL;
 use crate::missing::Missing;
 use crate::peering::Chosen;
 use crate::primary::{Activation, Active, Catchup, Phase, Primary};
@@ -182,7 +183,7 @@ impl Primary {
         };
         let past_intervals = if told.with_past { pg.past.clone() } else { PastIntervals::default() };
         let m = MOSDPGLog { epoch, query_epoch, info, log, past_intervals, lease, ..MOSDPGLog::default() };
-        env.send_osd(osd, m);
+        env.send_osd(osd, Message::new(m).with_tid(TAKES_REFUSAL));
     }
 
     /// Finds out which copies have the objects that a member lacks (Ceph: the `missing_loc` part of `activate`).
@@ -454,7 +455,7 @@ impl Primary {
             return;
         }
         if self.peers.info.contains_key(&from) {
-            return;
+            return self.note_refusal(pg, env, from, info);
         }
         self.take_info(pg, env, from, info, sent);
         self.discover_missing(pg, env);

@@ -75,6 +75,7 @@ impl PgCopy {
             (log.tail <= log.head, "the log's tail is not after its head"),
             (info.last_complete <= info.last_update, "last_complete is not after last_update"),
             (self.last_update_ondisk <= info.last_update, "last_update_ondisk is not after last_update"),
+            (self.stored_up_to.is_none() || info.last_backfill.is_min(), "backfill begins after the log is stored"),
         ])
     }
 }

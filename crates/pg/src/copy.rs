@@ -73,6 +73,8 @@ pub(crate) struct PgCopy {
     pub recently_purged: types::IntervalSet,
     pub dirty: Dirty,
     pub persisted_epoch: Epoch,
+    /// While the log is [only in memory](crate::log_admission): the last write that the stored info names.
+    pub stored_up_to: Option<EVersion>,
     /// The sums in the stored `pg_info_t`.
     written_sum: ObjectStatSum,
 
@@ -132,6 +134,7 @@ impl PgCopy {
             missing: Missing::default(),
             dirty: Dirty::default(),
             persisted_epoch: 0,
+            stored_up_to: None,
             written_sum: info.stats.stats.sum.clone(),
             txn: Transaction::new(),
             then: Vec::new(),
@@ -237,6 +240,9 @@ impl PgCopy {
         // Every call ends here, and most have nothing left to write.
         if dirty == Dirty::default() && !self.log.has_changes() && !self.missing.has_changes() {
             return;
+        }
+        if let Some(stored_up_to) = self.stored_up_to {
+            return self.write_metadata_without_log(stored_up_to, dirty);
         }
         dirty.info |= dirty.fast && !persist::fits_fast_info(&self.written_sum, &self.info.stats.stats.sum);
         if dirty.info || dirty.big {

@@ -44,6 +44,7 @@ mod inspect;
 mod interval;
 mod lease;
 mod log;
+mod log_admission;
 mod log_trim;
 mod log_write;
 mod lost;

@@ -77,6 +77,10 @@ impl PgLog {
         self.entries.len()
     }
 
+    pub fn dup_count(&self) -> usize {
+        self.dups.len()
+    }
+
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &LogEntry> + ExactSizeIterator {
         self.entries.range(0..self.entries.len())
     }
@@ -279,6 +283,12 @@ impl PgLog {
         !self.changed.is_empty() || !self.changed_dups.is_empty()
     }
 
+    /// The store has nothing of this log.
+    pub fn mark_all_changed(&mut self) {
+        self.changed = self.entries.iter().map(|e| e.version).collect();
+        self.changed_dups = self.dups.iter().map(dup_id).collect();
+    }
+
     /// What the store has to be told, and forgets it.
     pub fn take_changes(&mut self) -> LogChanges<'_> {
         let mut changed = std::mem::take(&mut self.changed);
@@ -310,8 +320,7 @@ impl PgLog {
         let (theirs, ours): (Vec<_>, Vec<_>) = self.entries.take_all().into_iter().partition(|e| belongs(&e.soid));
         let dups: Vec<LogDup> = self.dups.iter().cloned().collect();
         let mut child = Self::new(self.tail, self.head, theirs, dups);
-        child.changed = child.entries.iter().map(|e| e.version).collect();
-        child.changed_dups = child.dups.iter().map(dup_id).collect();
+        child.mark_all_changed();
         for e in child.entries.iter() {
             self.changed.push(e.version);
             self.unindex_requests(e);

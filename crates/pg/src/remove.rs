@@ -57,7 +57,7 @@ impl Pg {
         pg.info.last_complete = EVersion::ZERO;
         pg.info.log_tail = EVersion::ZERO;
         // At once instead of key by key: all PGs of a pool begin this in the same step.
-        (pg.log, pg.missing) = Default::default();
+        (pg.log, pg.missing, pg.stored_up_to) = Default::default();
         clear_metadata(pg.id, &mut pg.txn);
         pg.past = PastIntervals::default();
         pg.dirty.big = true;

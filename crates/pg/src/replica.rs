@@ -15,6 +15,7 @@ use types::{EVersion, Epoch, HObject, OsdId, PgInfo, PgNotify, PgQuery, PgQueryK
 use crate::choose::LEAVES_OUT_FULL;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
+use crate::log_admission::TAKES_REFUSAL;
 use crate::merge_log::{merge_log, rewind_divergent};
 use crate::old_copy::KEEPS_OLD_DATA;
 use crate::ops::SPLICES_ATTRS;
@@ -96,7 +97,7 @@ impl Replica {
         match body {
             Body::MOSDPGQuery2(m) => self.on_query(pg, env, from, m.query),
             Body::MOSDPGInfo2(m) => self.on_info(pg, env, from, *m),
-            Body::MOSDPGLog(m) => self.on_log(pg, env, from, *m),
+            Body::MOSDPGLog(m) => self.on_log(pg, env, from, tid, *m),
             Body::MOSDPGLease(m) => self.on_lease(pg, env, from, m),
             Body::MOSDPGTrim(m) => self.on_trim(pg, env, from, &m),
             Body::MRecoveryReserve(m) => self.on_recovery_reserve(pg, env, from, &m),
@@ -125,12 +126,13 @@ impl Replica {
         }
     }
 
-    fn on_log(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: MOSDPGLog) {
+    fn on_log(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, tid: u64, m: MOSDPGLog) {
         if pg.is_old(m.epoch, m.query_epoch) || from != pg.ua.acting_primary {
             return;
         }
         match self.phase {
             Phase::Reset => (),
+            Phase::Stray if tid & TAKES_REFUSAL != 0 && self.refuses_activation(pg, env, from, &m) => (),
             Phase::Stray => self.stray_log(pg, env, from, m),
             Phase::Activating | Phase::Active => self.activated_again(pg, env, from, &m),
         }
@@ -211,6 +213,7 @@ impl Replica {
                 let text = format!("{} osd.{from} sent an invalid log to start from", pg.id);
                 return env.cluster_log(Level::Error, text);
             }
+            pg.admit_log_of_target(env, &m.log);
             self.restart_as_backfill_target(pg, &m);
         } else if !self.follow_log(pg, env, &m) {
             return;

@@ -373,7 +373,12 @@ impl Pg {
     /// The OSD has a slot for the recovery that our primary leads.
     pub fn remote_reserved(&mut self, env: &mut Env) {
         match &mut self.role {
-            Role::Replica(r) if r.slot.is_some_and(|s| !s.granted) => r.slot_reserved(&self.pg, env),
+            Role::Replica(r) if r.slot.is_some_and(|s| !s.granted) => {
+                if r.slot.is_some_and(|s| s.for_backfill) && !self.pg.store_log_if_it_fits(env) {
+                    return self.remote_too_full(env);
+                }
+                r.slot_reserved(&self.pg, env);
+            }
             _ => env.out.push(PgOutput::CancelRemote),
         }
         self.finish(env);
@@ -520,7 +525,7 @@ impl Replica {
         match m.kind {
             MBackfillReserve::REQUEST => {
                 let space = m.primary_num_bytes.saturating_sub(m.shard_num_bytes).max(0).cast_unsigned();
-                self.asked_for_slot(pg, env, true, m.priority, Some(space));
+                self.asked_for_slot(pg, env, true, m.priority, Some(space + pg.space_for_unstored_log()));
             }
             MBackfillReserve::RELEASE => self.release_slot(env),
             _ => (),

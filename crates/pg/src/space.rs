@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use os::Transaction;
+use os::{ObjectRead, Transaction};
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
 use types::{HObject, OsdId, PoolId, SpgId, osd_state};
@@ -102,10 +102,47 @@ impl PeerSpace {
     /// Counts a transaction for our own store, so that further writes and pushes are not admitted for the same space.
     pub(crate) fn submitted(&mut self, txn: &Transaction) {
         if self.local_free < LOW_SPACE {
-            let bytes = txn.data_len() as u64;
-            self.just_submitted += bytes;
-            self.local_free = self.local_free.saturating_sub(bytes);
+            self.take(txn.data_len() as u64);
         }
+    }
+
+    fn take(&mut self, bytes: u64) {
+        self.just_submitted += bytes;
+        self.local_free = self.local_free.saturating_sub(bytes);
+    }
+
+    /// Whether the log of a PG that is recovered to this OSD fits, and counts it if so. Like a push, it must leave the hard
+    /// reserve.
+    pub(crate) fn admit_log(&mut self, store: &dyn ObjectRead, need: impl FnOnce() -> u64) -> bool {
+        self.admit_metadata(store, need, self.hard_reserve())
+    }
+
+    /// The same for a backfill target. It can do without the log for now, so that must not make the OSD full.
+    pub(crate) fn admit_log_before_backfill(&mut self, store: &dyn ObjectRead, need: impl FnOnce() -> u64) -> bool {
+        self.admit_metadata(store, need, 2 * self.reserve())
+    }
+
+    /// The same when its backfill begins. Unsaved metadata does not count: an idle store may keep that for good.
+    pub(crate) fn admit_log_of_backfill(&mut self, need: u64) -> bool {
+        self.take_leaving(need, self.hard_reserve())
+    }
+
+    fn admit_metadata(&mut self, store: &dyn ObjectRead, need: impl FnOnce() -> u64, left: u64) -> bool {
+        if self.local_free >= LOW_SPACE {
+            return true;
+        }
+        // In this order: a checkpoint turns unsaved metadata into used space at any time.
+        let unsaved = store.unsaved_metadata();
+        self.local_free = self.local_free.min(store.statfs().available.saturating_sub(self.just_submitted));
+        self.take_leaving(need(), left + unsaved)
+    }
+
+    fn take_leaving(&mut self, bytes: u64, left: u64) -> bool {
+        let fits = self.local_free >= bytes + left;
+        if fits {
+            self.take(bytes);
+        }
+        fits
     }
 
     /// A new input begins: the store has all transactions that were submitted.

@@ -1,4 +1,4 @@
-//! How much disk space a write or a push needs at most, until the store's next checkpoint.
+//! How much disk space a write, a push or a log needs at most, until the store's next checkpoint.
 //!
 //! Small changes of metadata pass through the store's log, which has its own space. Large ones take blocks until the
 //! checkpoint has written them again, so they count twice.
@@ -9,7 +9,7 @@ use denc::ByteStr;
 use messages::PushOp;
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use sorted::SortedSet;
-use types::GHObject;
+use types::{GHObject, HObject, LogEntry};
 
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::ops::limits::pairs_bytes;
@@ -95,6 +95,26 @@ pub(crate) fn space_for_push(push: &PushOp) -> u64 {
     WRITE_MIN + push.data.len() as u64 + if metadata > SMALL_METADATA { 2 * metadata + later } else { metadata }
 }
 
+/// The same for a PG's log that is stored all at once.
+pub(crate) fn space_for_log<'a>(entries: impl IntoIterator<Item = &'a LogEntry>, dups: usize) -> u64 {
+    /// Key and value, without an object's name.
+    const ENTRY: usize = 250;
+    const DUP: usize = 120;
+    entries.into_iter().map(|e| row_space(ENTRY + name_bytes(&e.soid))).sum::<u64>() + dups as u64 * row_space(DUP)
+}
+
+/// The same for the missing set of a copy that lacks the objects of these entries.
+pub(crate) fn space_for_missing(entries: &[LogEntry]) -> u64 {
+    /// Key and value, without the name that both have.
+    const ITEM: usize = 170;
+    let objects: BTreeSet<&HObject> = entries.iter().map(|e| &e.soid).collect();
+    objects.into_iter().map(|soid| row_space(ITEM + 2 * name_bytes(soid))).sum()
+}
+
+fn name_bytes(soid: &HObject) -> usize {
+    soid.oid.len() + soid.key.len() + soid.nspace.len()
+}
+
 /// The attributes and omap headers that a transaction leaves as they are, in the objects that it changes. The store may have
 /// to write them again.
 fn kept_metadata(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
@@ -161,7 +181,7 @@ mod tests {
 
     #[test]
     fn large_omaps_need_space_to_be_cloned_pushed_or_removed_by_range() {
-        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
+        let (coll, oid) = (Coll::Meta, GHObject::from(HObject::default()));
         let row = |n| (format!("{n:01000}").into(), bytes::Bytes::from(vec![0; 1000]));
         let keys: SortedMap<_, _> = (0..1000).map(row).collect();
         let mut store = os::MemStore::new();
@@ -176,7 +196,7 @@ mod tests {
 
     #[test]
     fn many_small_changes_of_an_omap_need_little_space() {
-        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
+        let (coll, oid) = (Coll::Meta, GHObject::from(HObject::default()));
         let set = TxOp::OmapSet { coll, oid, keys: [("key".into(), "value".into())].into() };
         assert!(space_needed(&os::MemStore::new(), coll, &Transaction { ops: vec![set; 10_000] }) < 2 << 20);
     }
@@ -191,7 +211,7 @@ mod tests {
 
     #[test]
     fn large_attributes_need_space_whenever_they_are_written_again() {
-        let (coll, oid) = (Coll::Meta, GHObject::from(types::HObject::default()));
+        let (coll, oid) = (Coll::Meta, GHObject::from(HObject::default()));
         let attrs = |name: &str, len| SortedMap::from([(name.into(), bytes::Bytes::from(vec![0; len]))]);
         let set = |name, len| TxOp::SetAttrs { coll, oid: oid.clone(), attrs: attrs(name, len) };
         let mut store = os::MemStore::new();

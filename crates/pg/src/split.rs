@@ -89,7 +89,7 @@ impl PgCopy {
         approximate(&mut info, sum);
 
         let mut child = Self::new(id, env, info);
-        child.log = log;
+        (child.log, child.stored_up_to) = (log, self.stored_up_to);
         child.missing = self.missing.split_off(belongs);
         child.past = self.past.clone();
         child.recently_purged = self.recently_purged.clone();

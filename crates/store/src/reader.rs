@@ -80,6 +80,10 @@ impl ObjectRead for Reader {
         self.shared.statfs()
     }
 
+    fn unsaved_metadata(&self) -> u64 {
+        self.shared.read_state().layers.mem_bytes()
+    }
+
     fn compression_counts(&self) -> CompressionCounts {
         self.shared.packer.counts()
     }

@@ -65,6 +65,7 @@ impl Replica {
         if finish {
             self.release_slot(env);
         }
+        pg.store_log();
         pg.info.last_backfill = m.last_backfill;
         let held = pg.info.stats.stats.sum.num_bytes;
         pg.info.stats = m.stats;

@@ -205,6 +205,7 @@ impl Replica {
 impl PgCopy {
     /// From now on this copy counts as complete.
     fn accept(&mut self, env: &mut Env) {
+        self.store_log();
         let complete_to = std::mem::replace(&mut self.info.last_backfill, HObject::max());
         let mut newest: BTreeMap<&HObject, &LogEntry> = BTreeMap::new();
         for e in self.log.entries().filter(|e| e.soid > complete_to && !e.is_error()) {

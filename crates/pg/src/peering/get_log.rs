@@ -161,6 +161,9 @@ impl Primary {
 
     /// Takes over the authoritative log (Ceph: `proc_master_log`).
     fn take_master_log(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: MOSDPGLog) -> bool {
+        if pg.refuses_log(env, &m.log) {
+            return false;
+        }
         let theirs = m.info;
         if common_point(&pg.log, &m.log, theirs.log_tail, pg.info.history.last_epoch_split).is_none() {
             let ours = pg.info.clone();

@@ -296,8 +296,13 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.with_pg(num(osd), pg::Pg::recheck_space);
             c.settle();
         }
-        ["free_space", osd, mib] => {
-            c.with_pg(num(osd), |_, env| env.space.set_local((num(mib) as u64) << 20, 1 << 40));
+        ["free_space", osd, mib] => c.set_free_space(num(osd), num(mib) as u64),
+        // The entries and dups on an OSD's disk.
+        ["stored_log", osd] => {
+            let (coll, oid) = (os::Coll::Pg(c.pgid), types::GHObject::pgmeta(c.pgid.pgid));
+            let (keys, _) = c.hosts[&num(osd)].durable.omap_range(coll, &oid, None, usize::MAX).unwrap();
+            let count = |prefix: &[u8]| keys.iter().filter(|(key, _)| key.as_bytes().starts_with(prefix)).count();
+            return Some(format!("{} entries, {} dups", count(b"0"), count(b"dup_")));
         }
         ["recheck_space"] => c.with_pg(primary, pg::Pg::recheck_space),
         ["pool_full", on] => {
@@ -665,6 +670,7 @@ cases!(
     pipelining,
     prefetch,
     space,
+    log_admission,
     splitting,
     lease,
     lost,

@@ -203,8 +203,25 @@ pub fn shorten_logs(c: &mut Cluster) {
     c.cfg.backfill_scan_max = 2;
 }
 
-/// Returns the number of reads that replicas served.
 fn play(seed: u64, osds: usize, min_size: u8, steps: usize, short_log: bool) -> usize {
+    play_with(seed, osds, min_size, steps, short_log, disturb)
+}
+
+/// Also fills disks and frees them. With 100 MiB, writes go on but a backfill target does not store its log.
+fn disturb_space(c: &mut Cluster, rng: &mut Rng, osds: usize) {
+    disturb(c, rng, osds);
+    c.set_free_space(rng.below(osds) as OsdId, [10, 100, 100, 5000][rng.below(4)]);
+}
+
+/// Returns the number of reads that replicas served.
+fn play_with(
+    seed: u64,
+    osds: usize,
+    min_size: u8,
+    steps: usize,
+    short_log: bool,
+    disturb: fn(&mut Cluster, &mut Rng, usize),
+) -> usize {
     let mut rng = Rng::new(seed);
     let mut c = Cluster::new(osds as i32, 3, min_size);
     if rng.below(2) == 0 {
@@ -243,7 +260,10 @@ fn play(seed: u64, osds: usize, min_size: u8, steps: usize, short_log: bool) -> 
         client.collect(&mut c);
         reader.collect(&mut c);
     }
+    (0..osds).for_each(|osd| c.set_free_space(osd as OsdId, 5000));
     restore_health(&mut c);
+    c.with_pg(c.leader(), pg::Pg::recheck_space);
+    c.settle();
     client.collect(&mut c);
     let state = c.state();
     assert!(state.starts_with("active+clean up"), "seed {seed}: {state}; {:?}", c.log);
@@ -511,4 +531,11 @@ fn the_same_holds_when_copies_are_backfilled() {
 fn copies_are_alike_in_the_end_whatever_an_operator_gave_up() {
     each_seed(|seed| give_up(seed, 3));
     each_seed(|seed| give_up(seed, 5));
+}
+
+#[test]
+fn the_same_holds_when_disks_have_no_space_for_logs() {
+    for (short_log, min_size) in [(false, 1), (false, 2), (true, 1), (true, 2)] {
+        each_seed(|seed| _ = play_with(seed, 5, min_size, 300, short_log, disturb_space));
+    }
 }

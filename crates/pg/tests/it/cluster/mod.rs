@@ -364,7 +364,9 @@ impl Cluster {
                     host.held.push((t, output));
                 }
                 PgOutput::ToOsd { osd: to, mut msg, .. } => {
-                    if self.older == Some(osd) && matches!(msg.body, Body::MOSDPGInfo2(_) | Body::MOSDPGNotify2(_)) {
+                    let names_abilities =
+                        matches!(msg.body, Body::MOSDPGInfo2(_) | Body::MOSDPGNotify2(_) | Body::MOSDPGLog(_));
+                    if self.older == Some(osd) && names_abilities {
                         msg.tid = 0;
                     }
                     if let Body::MOSDPGPull(m) = &mut msg.body
@@ -741,6 +743,10 @@ impl Cluster {
         host.recoveries = 0;
         self.net.retain(|(from, to, _)| *from != osd && *to != osd);
         self.stuck.retain(|(from, to, _)| *from != osd && *to != osd);
+    }
+
+    pub fn set_free_space(&mut self, osd: OsdId, mib: u64) {
+        self.hosts.get_mut(&osd).expect("a host").space.set_local(mib << 20, 1 << 40);
     }
 
     pub fn mark_down(&mut self, osds: &[OsdId]) {
