@@ -1,13 +1,15 @@
 //! Gives the space of deleted data back to the file system, by punching holes into the file `block`.
 //!
 //! Blocks that have been written before are faster to write, and cannot be taken by other programs. So a store keeps some
-//! [spare](crate::alloc::Allocator::spare) blocks, and returns only as many as it has not needed for a whole period.
+//! [spare](crate::alloc::Allocator::spare) blocks, and returns only as many as it has not needed for a whole period. But
+//! they count as available for log and metadata too, so a write that finds the file system full [gets them](SpareBlocks) at once.
 //!
 //! Invariant: nothing durable refers to a block that becomes a hole, and nobody can write to it. Only free blocks are
 //! returned, and they are taken from the allocator meanwhile.
 
 use std::io::ErrorKind::{Interrupted, OutOfMemory, QuotaExceeded, StorageFull};
-use std::sync::{Mutex, MutexGuard};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, Weak};
 
 use crate::alloc::{Allocator, Phys};
 use crate::device::BlockDevice;
@@ -69,9 +71,7 @@ impl HolePuncher {
         };
         let blocks = run.end - run.start;
         (pass.end, pass.unneeded) = (run.start, pass.unneeded - blocks);
-        let punched = device.punch_hole(run.start * BLOCK, blocks * BLOCK);
-        free.lock().give_back_spare(run, matches!(punched, Ok(true)));
-        match punched {
+        match punch(device, free, run) {
             Ok(true) => return true,
             // The next run may succeed. Even a hole can need space, if it splits an extent.
             Err(e) if matches!(e.kind(), StorageFull | QuotaExceeded | Interrupted | OutOfMemory) => return true,
@@ -80,6 +80,36 @@ impl HolePuncher {
         }
         pass.unsupported = true;
         false
+    }
+}
+
+/// Turns a run that was [taken](Allocator::take_spare) into a hole, and frees it in any case.
+fn punch(device: &dyn BlockDevice, free: &SharedAllocator, run: Range<Phys>) -> std::io::Result<bool> {
+    let punched = device.punch_hole(run.start * BLOCK, (run.end - run.start) * BLOCK);
+    free.lock().give_back_spare(run, matches!(punched, Ok(true)));
+    punched
+}
+
+/// The free blocks of a store that take space on its file system.
+#[derive(Debug)]
+pub struct SpareBlocks {
+    /// Weak, because the device has the volume that has this.
+    pub device: Weak<dyn BlockDevice>,
+    pub free: SharedAllocator,
+}
+
+impl SpareBlocks {
+    /// Returns one run of up to about this size to the file system; `false` if there is none.
+    pub fn release(&self, bytes: u64) -> bool {
+        let blocks = (bytes / BLOCK).clamp(Allocator::HOLE_MIN, STEP);
+        let (spare, end) = {
+            let free = self.free.lock();
+            (free.spare(), free.never_written())
+        };
+        let Some(device) = self.device.upgrade().filter(|_| spare >= Allocator::HOLE_MIN) else { return false };
+        let take = |part: u64| self.free.lock().take_spare(part * SEARCH..(part + 1) * SEARCH, blocks);
+        let run = (0..end.div_ceil(SEARCH)).rev().find_map(take);
+        run.is_some_and(|run| matches!(punch(&*device, &self.free, run), Ok(true)))
     }
 }
 

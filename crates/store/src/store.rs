@@ -17,7 +17,7 @@ use crate::convert::convert;
 use crate::data_label;
 use crate::device::{Access, Devices, Layout};
 use crate::durable;
-use crate::holes;
+use crate::holes::{self, SpareBlocks};
 use crate::kv::{self, KvError, Table};
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
@@ -355,6 +355,8 @@ impl Store {
             if options.discard {
                 segments.enable_discards();
             }
+        } else if options.discard && matches!(devices.layout, Layout::Files) {
+            devices.volume.set_spare(SpareBlocks { device: Arc::downgrade(&devices.block), free: alloc.clone() });
         }
         layers.present = present;
         layers.base_ids = mark.next_id;

@@ -3,7 +3,8 @@
 //! Transactions are accepted before their space is allocated, and others write to the same file system. So an accepted
 //! write may find it full, and the store could not continue after an error. Therefore
 //!
-//! - a file `reserve` holds back space, which is released piece by piece for such writes;
+//! - such writes get the space of free blocks in the file `block`;
+//! - a file `reserve` holds back more space, which is released piece by piece;
 //! - once that is used up, writes wait until somebody frees space. Until then the volume [is full](Volume::is_full), and
 //!   nothing more is accepted.
 
@@ -16,10 +17,11 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use crate::device::BlockDevice;
+use crate::holes::SpareBlocks;
 
 /// What a store needs to know about a file system.
 pub trait FileSystem: Send + Sync + fmt::Debug {
@@ -100,6 +102,7 @@ pub struct Volume {
     known: Mutex<Known>,
     /// The intended size of the reserve.
     reserve: Mutex<u64>,
+    spare: OnceLock<SpareBlocks>,
     /// The store is open: writes wait for space instead of failing.
     waits: AtomicBool,
     /// The number of writes that are waiting.
@@ -118,6 +121,7 @@ impl Volume {
             share: Mutex::default(),
             known: Mutex::default(),
             reserve: Mutex::default(),
+            spare: OnceLock::new(),
             waits: AtomicBool::new(false),
             waiting: AtomicU32::new(0),
             stopped: Condvar::new(),
@@ -128,6 +132,11 @@ impl Volume {
     pub fn configure(&self, share: Share, reserve: u64) {
         *locked(&self.share) = share;
         *locked(&self.reserve) = reserve;
+    }
+
+    /// Lets writes use the space of these blocks.
+    pub(crate) fn set_spare(&self, spare: SpareBlocks) {
+        self.spare.get_or_init(|| spare);
     }
 
     /// Sets whether writes wait for space.
@@ -191,6 +200,13 @@ impl Volume {
         }
     }
 
+    /// Releases some spare blocks for a write; `false` if there are none.
+    fn use_spare(&self, bytes: u64) -> bool {
+        let released = self.spare.get().is_some_and(|spare| spare.release(bytes));
+        locked(&self.known).space = None;
+        released
+    }
+
     /// Releases some of the reserve for a write; `false` if there is none left.
     fn use_reserve(&self, bytes: u64) -> bool {
         let Some(below) = &self.below else { return false };
@@ -224,7 +240,8 @@ impl Volume {
         loop {
             match write() {
                 Err(e) if is_full(&e) => {
-                    if self.use_reserve(bytes) {
+                    // The reserve last: unlike spare blocks, it is there for the replay of the log.
+                    if self.use_spare(bytes) || self.use_reserve(bytes) {
                         continue;
                     }
                     waiting.get_or_insert_with(|| Waiting::new(&self.waiting));

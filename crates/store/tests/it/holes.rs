@@ -1,6 +1,6 @@
 //! A store in a folder gives the space of deleted data back to its file system.
 
-use os::{Coll, MemStore, ObjectRead, Transaction};
+use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Store, Superblock};
 
@@ -54,6 +54,26 @@ fn what_a_store_with_holes_promises_can_be_written_to_a_full_file_system() {
         assert_eq!(disk.block.allocated(), before, "no hole is filled");
         assert_eq!(store.read(Coll::Meta, &object(159), 0, u64::MAX).unwrap().unwrap(), vec![159; OBJECT]);
     }
+}
+
+#[test]
+fn metadata_gets_the_space_of_deleted_data_on_a_full_file_system() {
+    let (disk, space) = SimDisk::within(60 << 20);
+    write_and_delete(&disk);
+    let store = open(&disk, &superblock());
+    commit(&store, [write(1000)]);
+    space.set_used_by_others(u64::MAX);
+    let (mut rng, promised) = (Rng(1), store.statfs().available);
+    assert!(promised > 4 << 20, "half of {promised} bytes must exceed the reserve");
+    for n in 0..promised / 2 / 20_000 {
+        let value: Vec<u8> = (0..20_000).map(|_| rng.next() as u8).collect();
+        let keys = [("key".into(), value.into())].into();
+        commit(&store, [Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(2000 + n), keys }] }]);
+    }
+    store.close().unwrap();
+    let store = open(&disk, &superblock());
+    assert_eq!(store.read(Coll::Meta, &object(159), 0, u64::MAX).unwrap().unwrap(), vec![159; OBJECT]);
+    assert_eq!(findings(&disk), []);
 }
 
 #[test]
