@@ -50,7 +50,7 @@ impl Osd {
             return;
         }
         let me = self.setup.whoami;
-        let advice = if ["no space", "quota exceeded"].iter().any(|words| why.to_lowercase().contains(words)) {
+        let advice = if types::errno::tells_of_no_space(why) {
             format!(
                 "The disk is full: free space or enlarge it, or run `ceph osd out {me}` so that it gets no further PGs; then \
                  start osd.{me} again"

@@ -97,3 +97,9 @@ pub const EWOULDBLOCK: i32 = EAGAIN;
 
 /// `MAX_ERRNO`: `cmpext` returns `-(MAX_ERRNO + offset)` with the offset of the first difference.
 pub const MAX_ERRNO: i32 = 4095;
+
+/// Whether the text of an error says that a disk or a quota is full. Only the text reaches logs and other daemons.
+pub fn tells_of_no_space(text: &str) -> bool {
+    let text = text.to_lowercase();
+    text.contains("no space") || text.contains("quota exceeded")
+}

@@ -124,7 +124,7 @@ fn left_in(log: &Value) -> BTreeMap<i32, String> {
         if let Some((name, why)) = message.split_once(SAID)
             && let Some(osd) = osd(name)
             // A full disk works.
-            && !why.contains("no space")
+            && !types::errno::tells_of_no_space(why)
         {
             left.insert(osd, why.split(". Check the disk").next().unwrap_or(why).to_owned());
         } else if let Some((name, _)) = message.split_once(' ')
@@ -151,6 +151,8 @@ mod tests {
             "osd.2 [v2:10.0.0.1:6800/1] boot".to_owned(),
             failed(3, "no space left on device"),
             "osd.4 failed".to_owned(),
+            failed(5, "`kv` cannot be written: No space left on device (os error 28)"),
+            failed(6, "`kv` cannot be written: Disk quota exceeded (os error 122)"),
         ];
         let log: Vec<Value> = lines.iter().map(|line| json!({"message": line})).collect();
         assert_eq!(left_in(&log.into()), [(1, "sync of /dev/sdb: EIO".to_owned())].into());

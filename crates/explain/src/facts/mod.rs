@@ -308,8 +308,7 @@ impl Facts {
 
     /// Whether an OSD is down because its store had no space.
     pub fn ran_out_of_space(&self, osd: OsdId) -> bool {
-        let why = self.store_error(osd).unwrap_or_default().to_lowercase();
-        why.contains("no space") || why.contains("quota exceeded")
+        self.store_error(osd).is_some_and(types::errno::tells_of_no_space)
     }
 
     /// Whether an OSD is down because its disk hangs.
