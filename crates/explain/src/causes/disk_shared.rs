@@ -36,11 +36,12 @@ pub fn find(f: &Facts, found: &mut Vec<Finding>) {
 
 fn finding(f: &Facts, osds: &[OsdId], first: OsdId, (code, severity, label): (&str, Severity, &str)) -> Finding {
     let osd = &f.osds[&first];
-    let sentence = format!("The file system below {} is {label}, because of other files.", words::osds(osds));
+    let sentence =
+        format!("The file system below {} is {label}: it has other files, or is too small.", words::osds(osds));
     let size = |kb: u64| words::bytes(kb * 1024);
-    let does = "shows the file system and its free space; then remove or move what is not the cluster's";
-    let path = f.place.folder().unwrap_or("DIRECTORY_OF_THE_OSD");
-    let command = Command::manual(format!("df -h {}", crate::place::quoted(path)));
+    let does = "shows the file system and its free space; then remove what is not the cluster's, or enlarge it";
+    let path = f.place.folder().map_or("DIRECTORY_OF_THE_OSD".into(), |folder| format!("{folder}/osd.{first}/store"));
+    let command = Command::manual(format!("df -h {}", crate::place::quoted(&path)));
     Finding {
         evidence: vec![format!("osd.{first} has {} of the {} that it may use", size(osd.kb), size(osd.kb_device))],
         io: match severity {
