@@ -1,6 +1,7 @@
 """Disks that fill: clients wait, nobody ends, nothing that was acknowledged is lost, and deleting opens it again."""
 import hashlib
 import os
+import shutil
 import signal
 import threading
 import time
@@ -202,3 +203,39 @@ def a_nearly_full_osd_recovers_many_objects_that_clients_wait_for(t):
         c.wait('the writes', lambda: all(w.is_complete() for w in writes), 30)
         assert not any(w.get_return_value() for w in writes)
         verify(c, 'p', names)
+
+
+@test
+def an_osd_without_space_for_the_logs_of_its_pgs_keeps_running(t):
+    import rados
+    with Cluster(t.binary, options=['--osds', '2', '--osd-size', '2G']) as c:
+        c.pool('p', pgs=32, size=2, min_size=1)
+        cluster = rados.Rados(conffile=c.conf)
+        cluster.connect(timeout=30)
+        io = cluster.open_ioctx('p')
+        names = [os.urandom(1000).hex() for _ in range(20000)]
+        for first in range(0, len(names), 200):
+            for write in [io.aio_write_full(name, b'') for name in names[first:first + 200]]:
+                write.wait_for_complete()
+        c.ask('osd', 'set', 'noin')
+        c.spirula('add-osd')
+        c.stop('osd.2')
+        folder, device = os.path.join(c.dir, 'osd.2'), os.path.join(c.folder, 'device')
+        shutil.rmtree(os.path.join(folder, 'store'))
+        with open(device, 'wb') as f:
+            f.truncate(128 << 20)
+        c.run(c.binary, 'store', 'mkfs', '--dir', folder, '--block', device)
+        c.ask('osd', 'in', '2')
+        c.ask('osd', 'pool', 'set', 'p', 'size', '3')
+        for _ in range(2):
+            c.start('osd.2')
+            c.wait('backfills to wait for space', lambda: any('backfill_toofull' in s for s in c.pg_states()), 90)
+            time.sleep(3)
+            all_run(c)
+            for name in names[::200]:
+                io.stat(name)
+            c.kill('osd.2')
+        os.truncate(device, 2 << 30)
+        c.run(c.binary, 'store', 'grow', '--dir', folder)
+        c.start('osd.2')
+        c.wait_clean(180)

@@ -231,8 +231,8 @@ pub trait ObjectRead {
     /// Total and used space.
     fn statfs(&self) -> Statfs;
 
-    /// About how much space the changes of metadata will take that [`Self::statfs`] counts only after the next checkpoint.
-    fn unsaved_metadata(&self) -> u64 {
+    /// About how much of what [`Self::statfs`] calls available is needed for the next checkpoint, or is free only after it.
+    fn space_for_checkpoint(&self) -> u64 {
         0
     }
 

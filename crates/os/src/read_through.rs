@@ -133,8 +133,8 @@ impl<T: ReadThrough> ObjectRead for T {
         self.below().statfs()
     }
 
-    fn unsaved_metadata(&self) -> u64 {
-        self.below().unsaved_metadata()
+    fn space_for_checkpoint(&self) -> u64 {
+        self.below().space_for_checkpoint()
     }
 
     fn compression_counts(&self) -> CompressionCounts {

@@ -24,6 +24,8 @@ impl Osd {
     pub(crate) fn start(&mut self, cx: &mut Cx) {
         let me = self.setup.whoami;
         self.delay_recovery(cx.now);
+        // The logs of PGs may arrive before the first tick.
+        self.note_fullness(cx);
         match Maps::load(cx.store) {
             Err(e) => {
                 let why = error_chain(&e);
@@ -241,6 +243,15 @@ mod tests {
     use super::*;
     use crate::markdowns::Markdowns;
     use crate::testing::{at, learn, osd};
+
+    #[test]
+    fn an_osd_knows_that_its_disk_is_full_before_its_first_tick() {
+        let (mut osd, mut store) = osd();
+        store.set_size(1);
+        osd.start(&mut Cx { now: at(1), store: &store, out: &mut Vec::new() });
+        let push = messages::MOSDPGPush { pushes: vec![Default::default()], ..Default::default() };
+        assert!(!osd.space.fits_push(&push, || 0));
+    }
 
     #[test]
     fn an_osd_that_is_up_again_before_it_has_checked_its_peers_serves_after_that() {

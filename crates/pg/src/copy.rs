@@ -73,7 +73,7 @@ pub(crate) struct PgCopy {
     pub recently_purged: types::IntervalSet,
     pub dirty: Dirty,
     pub persisted_epoch: Epoch,
-    /// While the log is [only in memory](crate::log_admission): the last write that the stored info names.
+    /// While the log is [only in memory](crate::log_admission): the last write that the objects may have.
     pub stored_up_to: Option<EVersion>,
     /// The sums in the stored `pg_info_t`.
     written_sum: ObjectStatSum,

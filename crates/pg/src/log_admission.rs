@@ -9,8 +9,8 @@
 //! A copy that has objects and can catch up always takes the log: it may have the only good copy of an object, and the deletes
 //! that it missed may be what frees its space.
 //!
-//! Invariant: while a log is not stored, the stored info says that nothing is backfilled, and names no later write than it
-//! did before. So after a restart the primary sends the log again.
+//! Invariant: while a log is not stored, the stored info says that nothing is backfilled, and does not name the last write.
+//! So after a restart the primary sends the log again.
 
 use messages::MOSDPGLog;
 use node::Level;
@@ -31,12 +31,15 @@ impl PgCopy {
     /// Makes an empty copy a backfill target if there is no space for this log, and for its objects in the missing set.
     /// Whether it did.
     pub(crate) fn refuses_log(&mut self, env: &mut Env, log: &PgLogData) -> bool {
-        if !self.info.is_empty() || log.log.is_empty() {
+        // Without that option, a PG that lacks members would not begin the backfill.
+        if !self.info.is_empty() || !env.cfg.allow_recovery_below_min_size {
             return false;
         }
-        let need = || space_for_log(&log.log, log.dups.len()) + space_for_missing(&log.log);
-        if self.info.is_incomplete() || env.space.admit_log(env.store, need) {
-            return self.info.is_incomplete();
+        if self.info.is_incomplete() {
+            return true;
+        }
+        if env.space.admit_log(env.store, || space_for_log(&log.log, log.dups.len()) + space_for_missing(&log.log)) {
+            return false;
         }
         let text = format!("{} osd.{} has no space for its log: it will be backfilled", self.id.pgid, self.whoami);
         env.cluster_log(Level::Warn, text);
@@ -50,7 +53,7 @@ impl PgCopy {
         if env.space.admit_log_before_backfill(env.store, || space_for_log(&log.log, log.dups.len())) {
             self.stored_up_to = None;
         } else if self.stored_up_to.is_none() {
-            self.stored_up_to = Some(self.info.last_update.min(log.head));
+            self.stored_up_to = Some(self.info.last_update);
             persist::clear_metadata(self.id, &mut self.txn);
             persist::write_purged(self.id, &self.recently_purged, &mut self.txn);
         }
@@ -83,11 +86,15 @@ impl PgCopy {
         self.log.take_changes();
         self.info.log_tail = self.log.tail;
         self.persisted_epoch = self.map.epoch;
-        let (last_update, last_complete, log_tail) = (stored_up_to, stored_up_to, stored_up_to);
+        let head = self.log.head;
+        let version = stored_up_to.min(EVersion::new(head.epoch, head.version.saturating_sub(1)));
+        let (last_update, last_complete, log_tail) = (version, version, version);
+        // `accept_copy` then warns that the PG went on without this copy.
+        let last_epoch_started = 0;
         let parts = persist::Parts {
             id: self.id,
             epoch: self.map.epoch,
-            info: &PgInfo { last_update, last_complete, log_tail, ..self.info.clone() },
+            info: &PgInfo { last_update, last_complete, log_tail, last_epoch_started, ..self.info.clone() },
             past: &self.past,
             log: &mut PgLog::default(),
             missing: &mut self.missing,

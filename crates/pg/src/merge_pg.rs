@@ -44,6 +44,8 @@ impl PgCopy {
         let mut logs = Vec::with_capacity(sources.len());
         for source in sources {
             self.info.last_update = self.info.last_update.max(source.info.last_update);
+            let has = source.stored_up_to.unwrap_or(source.info.last_update);
+            self.stored_up_to = self.stored_up_to.map(|ours| ours.max(has));
             self.info.last_user_version = self.info.last_user_version.max(source.info.last_user_version);
             self.info.stats.stats.sum += &source.info.stats.stats.sum;
             self.info.stats.stats_invalid |= source.info.stats.stats_invalid;

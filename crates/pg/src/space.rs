@@ -33,6 +33,8 @@ const RESERVE_DIVISOR: u64 = 12;
 /// What stays reserved even from clients that ask to write to a full cluster (`FULL_TRY`, `FULL_FORCE`).
 const HARD_RESERVE: u64 = 24 << 20;
 const HARD_RESERVE_DIVISOR: u64 = 32;
+/// The log of a PG is small if this many fit into the hard reserve.
+const SMALL_LOGS: u64 = 256;
 
 /// After this time without a write to an OSD, one may take all that it has reported, except for the hard reserve. So a write
 /// that exceeds a primary's share gets its turn, and an OSD of an older version, which reports only for writes, does so again.
@@ -112,29 +114,30 @@ impl PeerSpace {
     }
 
     /// Whether the log of a PG that is recovered to this OSD fits, and counts it if so. Like a push, it must leave the hard
-    /// reserve.
+    /// reserve. A small one always fits, since the PG may have too few members without this OSD.
     pub(crate) fn admit_log(&mut self, store: &dyn ObjectRead, need: impl FnOnce() -> u64) -> bool {
-        self.admit_metadata(store, need, self.hard_reserve())
+        if self.local_free >= LOW_SPACE {
+            return true;
+        }
+        let need = need();
+        self.admit_metadata(store, need, self.hard_reserve()) || need <= self.hard_reserve() / SMALL_LOGS
     }
 
-    /// The same for a backfill target. It can do without the log for now, so that must not make the OSD full.
+    /// The same for a backfill target. It can do without the log for now, so that must leave space for backfills.
     pub(crate) fn admit_log_before_backfill(&mut self, store: &dyn ObjectRead, need: impl FnOnce() -> u64) -> bool {
-        self.admit_metadata(store, need, 2 * self.reserve())
+        self.local_free >= LOW_SPACE || self.admit_metadata(store, need(), 4 * self.reserve())
     }
 
-    /// The same when its backfill begins. Unsaved metadata does not count: an idle store may keep that for good.
+    /// The same when its backfill begins. The next checkpoint does not count: an idle store may never make it.
     pub(crate) fn admit_log_of_backfill(&mut self, need: u64) -> bool {
         self.take_leaving(need, self.hard_reserve())
     }
 
-    fn admit_metadata(&mut self, store: &dyn ObjectRead, need: impl FnOnce() -> u64, left: u64) -> bool {
-        if self.local_free >= LOW_SPACE {
-            return true;
-        }
-        // In this order: a checkpoint turns unsaved metadata into used space at any time.
-        let unsaved = store.unsaved_metadata();
+    fn admit_metadata(&mut self, store: &dyn ObjectRead, need: u64, left: u64) -> bool {
+        // In this order, because the checkpoint may end at any time.
+        let for_checkpoint = store.space_for_checkpoint();
         self.local_free = self.local_free.min(store.statfs().available.saturating_sub(self.just_submitted));
-        self.take_leaving(need(), left + unsaved)
+        self.take_leaving(need, left + for_checkpoint)
     }
 
     fn take_leaving(&mut self, bytes: u64, left: u64) -> bool {

@@ -80,8 +80,9 @@ impl ObjectRead for Reader {
         self.shared.statfs()
     }
 
-    fn unsaved_metadata(&self) -> u64 {
-        self.shared.read_state().layers.mem_bytes()
+    fn space_for_checkpoint(&self) -> u64 {
+        let state = self.shared.read_state();
+        state.layers.mem_bytes() + state.pending_free * BLOCK
     }
 
     fn compression_counts(&self) -> CompressionCounts {

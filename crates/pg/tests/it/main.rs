@@ -296,7 +296,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.with_pg(num(osd), pg::Pg::recheck_space);
             c.settle();
         }
-        ["free_space", osd, mib] => c.set_free_space(num(osd), num(mib) as u64),
+        ["free_space", osd, mib] => c.set_space(num(osd), (num(mib) as u64) << 20, 1 << 40),
         // The entries and dups on an OSD's disk.
         ["stored_log", osd] => {
             let (coll, oid) = (os::Coll::Pg(c.pgid), types::GHObject::pgmeta(c.pgid.pgid));
@@ -304,6 +304,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             let count = |prefix: &[u8]| keys.iter().filter(|(key, _)| key.as_bytes().starts_with(prefix)).count();
             return Some(format!("{} entries, {} dups", count(b"0"), count(b"dup_")));
         }
+        ["no_recovery_below_min_size"] => c.cfg.allow_recovery_below_min_size = false,
         ["recheck_space"] => c.with_pg(primary, pg::Pg::recheck_space),
         ["pool_full", on] => {
             let full = types::pool::flag::FULL;

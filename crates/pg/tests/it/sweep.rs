@@ -207,10 +207,12 @@ fn play(seed: u64, osds: usize, min_size: u8, steps: usize, short_log: bool) -> 
     play_with(seed, osds, min_size, steps, short_log, disturb)
 }
 
-/// Also fills disks and frees them. With 100 MiB, writes go on but a backfill target does not store its log.
+/// Also fills disks and frees them. The small one refuses even short logs. With 100 MiB, writes go on but a backfill target does
+/// not store its log.
 fn disturb_space(c: &mut Cluster, rng: &mut Rng, osds: usize) {
     disturb(c, rng, osds);
-    c.set_free_space(rng.below(osds) as OsdId, [10, 100, 100, 5000][rng.below(4)]);
+    let (free, size) = [(0, 1 << 20), (100 << 20, 1 << 40), (100 << 20, 1 << 40), (1 << 40, 1 << 40)][rng.below(4)];
+    c.set_space(rng.below(osds) as OsdId, free, size);
 }
 
 /// Returns the number of reads that replicas served.
@@ -260,7 +262,7 @@ fn play_with(
         client.collect(&mut c);
         reader.collect(&mut c);
     }
-    (0..osds).for_each(|osd| c.set_free_space(osd as OsdId, 5000));
+    (0..osds).for_each(|osd| c.set_space(osd as OsdId, 1 << 40, 1 << 40));
     restore_health(&mut c);
     c.with_pg(c.leader(), pg::Pg::recheck_space);
     c.settle();

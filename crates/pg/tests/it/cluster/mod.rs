@@ -745,8 +745,8 @@ impl Cluster {
         self.stuck.retain(|(from, to, _)| *from != osd && *to != osd);
     }
 
-    pub fn set_free_space(&mut self, osd: OsdId, mib: u64) {
-        self.hosts.get_mut(&osd).expect("a host").space.set_local(mib << 20, 1 << 40);
+    pub fn set_space(&mut self, osd: OsdId, free: u64, size: u64) {
+        self.hosts.get_mut(&osd).expect("a host").space.set_local(free, size);
     }
 
     pub fn mark_down(&mut self, osds: &[OsdId]) {
