@@ -62,7 +62,7 @@ pub struct Allocator {
 }
 
 impl Allocator {
-    /// Holes are multiples of so many blocks. Smaller ones would only fragment the file.
+    /// Holes are multiples of so many blocks, unless the file system is full. Smaller ones would only fragment the file.
     pub const HOLE_MIN: u64 = STRETCH;
 
     /// All of `blocks` are free except block 0, whose number stands for a hole.
@@ -309,6 +309,17 @@ impl Allocator {
         let run = first * STRETCH..(last + 1) * STRETCH;
         self.reserved += self.used.change(run.clone(), true);
         Some(run)
+    }
+
+    /// As [`Self::take_spare`], but the run may be as short as one block.
+    pub fn take_any_spare(&mut self, within: Range<Phys>, blocks_max: u64) -> Option<Range<Phys>> {
+        let may_have = |n: &u64| !self.used.is_word_full(*n) && !self.holes.is_word_full(*n);
+        let words = (within.start / STRETCH..within.end.div_ceil(STRETCH)).rev().filter(may_have);
+        let is_wanted = |block: &Phys| within.contains(block) && self.is_spare(*block);
+        let last = words.flat_map(|n| (n * STRETCH..(n + 1) * STRETCH).rev()).find(is_wanted)?;
+        let first = (0..=last).rev().take(blocks_max as usize).take_while(is_wanted).last()?;
+        self.reserved += self.used.change(first..last + 1, true);
+        Some(first..last + 1)
     }
 
     /// Frees what [`Self::take_spare`] returned. Unlike other freed blocks, it is not worth going back for.

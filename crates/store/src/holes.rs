@@ -9,7 +9,8 @@
 
 use std::io::ErrorKind::{Interrupted, OutOfMemory, QuotaExceeded, StorageFull};
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::alloc::{Allocator, Phys};
 use crate::device::BlockDevice;
@@ -94,22 +95,43 @@ fn punch(device: &dyn BlockDevice, free: &SharedAllocator, run: Range<Phys>) -> 
 #[derive(Debug)]
 pub struct SpareBlocks {
     /// Weak, because the device has the volume that has this.
-    pub device: Weak<dyn BlockDevice>,
-    pub free: SharedAllocator,
+    device: Weak<dyn BlockDevice>,
+    free: SharedAllocator,
+    /// Where the search continues, towards the beginning of the file.
+    end: AtomicU64,
 }
 
 impl SpareBlocks {
-    /// Returns one run of up to about this size to the file system; `false` if there is none.
+    pub fn new(device: &Arc<dyn BlockDevice>, free: SharedAllocator) -> Self {
+        Self { device: Arc::downgrade(device), free, end: AtomicU64::new(0) }
+    }
+
+    /// Returns about this much to the file system, however scattered it is; `false` if nothing could be returned.
     pub fn release(&self, bytes: u64) -> bool {
-        let blocks = (bytes / BLOCK).clamp(Allocator::HOLE_MIN, STEP);
-        let (spare, end) = {
-            let free = self.free.lock();
-            (free.spare(), free.never_written())
-        };
-        let Some(device) = self.device.upgrade().filter(|_| spare >= Allocator::HOLE_MIN) else { return false };
-        let take = |part: u64| self.free.lock().take_spare(part * SEARCH..(part + 1) * SEARCH, blocks);
-        let run = (0..end.div_ceil(SEARCH)).rev().find_map(take);
-        run.is_some_and(|run| matches!(punch(&*device, &self.free, run), Ok(true)))
+        let Some(device) = self.device.upgrade() else { return false };
+        let wanted = bytes.div_ceil(BLOCK).max(Allocator::HOLE_MIN);
+        let (mut released, mut has_wrapped) = (0, false);
+        let mut end = self.end.load(Ordering::Relaxed);
+        while released < wanted && self.free.lock().spare() > 0 {
+            if end == 0 {
+                if std::mem::replace(&mut has_wrapped, true) {
+                    break;
+                }
+                end = self.free.lock().never_written();
+            }
+            let start = end.saturating_sub(SEARCH);
+            let taken = self.free.lock().take_any_spare(start..end, STEP.min(wanted - released));
+            end = taken.as_ref().map_or(start, |run| run.start);
+            if let Some(run) = taken {
+                let blocks = run.end - run.start;
+                if !matches!(punch(&*device, &self.free, run), Ok(true)) {
+                    break;
+                }
+                released += blocks;
+            }
+        }
+        self.end.store(end, Ordering::Relaxed);
+        released > 0
     }
 }
 

@@ -356,7 +356,7 @@ impl Store {
                 segments.enable_discards();
             }
         } else if options.discard && matches!(devices.layout, Layout::Files) {
-            devices.volume.set_spare(SpareBlocks { device: Arc::downgrade(&devices.block), free: alloc.clone() });
+            devices.volume.set_spare(SpareBlocks::new(&devices.block, alloc.clone()));
         }
         layers.present = present;
         layers.base_ids = mark.next_id;

@@ -79,6 +79,8 @@ const SHARERS_FRESH: Duration = Duration::from_secs(5);
 /// How often a waiting write is retried.
 const RETRY: Duration = Duration::from_millis(100);
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+/// How often a write releases spare blocks before it turns to the reserve. They free nothing if a snapshot has them.
+const SPARE_TRIES: u32 = 4;
 /// The reserve is released in pieces of at least this size, …
 const PIECE: u64 = 1 << 20;
 /// … and only kept when so little is free that others might use it all up before the next check.
@@ -236,14 +238,19 @@ impl Volume {
 
     fn write(&self, bytes: u64, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
         let is_full = |e: &io::Error| matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-        let mut waiting = None;
+        let (mut waiting, mut spare_tries) = (None, 0);
         loop {
             match write() {
                 Err(e) if is_full(&e) => {
                     // The reserve last: unlike spare blocks, it is there for the replay of the log.
-                    if self.use_spare(bytes) || self.use_reserve(bytes) {
+                    if spare_tries < SPARE_TRIES && self.use_spare(bytes) {
+                        spare_tries += 1;
                         continue;
                     }
+                    if self.use_reserve(bytes) {
+                        continue;
+                    }
+                    spare_tries = 0;
                     waiting.get_or_insert_with(|| Waiting::new(&self.waiting));
                     if !self.wait() {
                         return Err(e);

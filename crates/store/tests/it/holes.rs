@@ -59,9 +59,14 @@ fn what_a_store_with_holes_promises_can_be_written_to_a_full_file_system() {
 #[test]
 fn metadata_gets_the_space_of_deleted_data_on_a_full_file_system() {
     let (disk, space) = SimDisk::within(60 << 20);
-    write_and_delete(&disk);
     let store = open(&disk, &superblock());
-    commit(&store, [write(1000)]);
+    // Every other object of 64 KiB stays, so the gaps are too short for ordinary holes.
+    let data = |n| bytes::Bytes::from(vec![n as u8 | 1; 64 << 10]);
+    let write = |n| TxOp::Write { coll: Coll::Meta, oid: object(n), off: 0, data: data(n), fadvise: 0 };
+    commit(&store, [first_txn()].into_iter().chain((0..400).map(|n| Transaction { ops: vec![write(n)] })));
+    commit(&store, (0..400).step_by(2).map(remove));
+    store.close().unwrap();
+    let store = open(&disk, &superblock());
     space.set_used_by_others(u64::MAX);
     let (mut rng, promised) = (Rng(1), store.statfs().available);
     assert!(promised > 4 << 20, "half of {promised} bytes must exceed the reserve");
@@ -72,8 +77,24 @@ fn metadata_gets_the_space_of_deleted_data_on_a_full_file_system() {
     }
     store.close().unwrap();
     let store = open(&disk, &superblock());
-    assert_eq!(store.read(Coll::Meta, &object(159), 0, u64::MAX).unwrap().unwrap(), vec![159; OBJECT]);
+    for n in (1..400).step_by(2) {
+        assert!(store.read(Coll::Meta, &object(n), 0, u64::MAX).unwrap().unwrap() == data(n), "object {n}");
+    }
     assert_eq!(findings(&disk), []);
+}
+
+#[test]
+fn a_write_does_not_punch_all_free_blocks_if_a_snapshot_has_them() {
+    let (disk, space) = SimDisk::within(60 << 20);
+    write_and_delete(&disk);
+    disk.block.snapshot();
+    let options = Options { discard: true, ..options() };
+    let devices = disk.devices();
+    let (kv, _store) = (devices.kv.clone(), Store::open_devices(devices, options, "sim", &superblock()).unwrap());
+    space.set_used_by_others(u64::MAX);
+    let before = disk.discarded();
+    kv.write_at(kv.len(), &[1; 8192]).unwrap();
+    assert_eq!(disk.discarded() - before, 1 << 20);
 }
 
 #[test]
