@@ -31,14 +31,15 @@ impl PgCopy {
     /// Makes an empty copy a backfill target if there is no space for this log, and for its objects in the missing set.
     /// Whether it did.
     pub(crate) fn refuses_log(&mut self, env: &mut Env, log: &PgLogData) -> bool {
-        // Without that option, a PG that lacks members would not begin the backfill.
-        if !self.info.is_empty() || !env.cfg.allow_recovery_below_min_size {
+        if !self.info.is_empty() {
             return false;
         }
         if self.info.is_incomplete() {
             return true;
         }
-        if env.space.admit_log(env.store, || space_for_log(&log.log, log.dups.len()) + space_for_missing(&log.log)) {
+        let need = || space_for_log(&log.log, log.dups.len()) + space_for_missing(&log.log);
+        // Without that option, a PG that lacks members would not begin the backfill.
+        if !env.cfg.allow_recovery_below_min_size || env.space.admit_log(env.store, need) {
             return false;
         }
         let text = format!("{} osd.{} has no space for its log: it will be backfilled", self.id.pgid, self.whoami);
