@@ -94,6 +94,15 @@ impl Allocator {
         (never_written <= blocks).then_some(allocator)
     }
 
+    /// As [`Self::with`]; the blocks that were `taken` since are in use as well.
+    pub fn with_taken<'a>(blocks: u64, used: Bitmap, taken: impl IntoIterator<Item = &'a Run>) -> Option<Self> {
+        let mut allocator = Self::with(blocks, used)?;
+        for (first, n) in taken {
+            (*first..first + n).for_each(|block| _ = allocator.claim(block));
+        }
+        Some(allocator)
+    }
+
     /// Keeps a sixteenth at the end free for [`Self::alloc_run`] as long as possible. Data that is overwritten bit by bit
     /// leaves no long free runs.
     pub fn prefer_runs_at_end(&mut self) {

@@ -9,7 +9,6 @@
 
 use std::io::ErrorKind::{Interrupted, OutOfMemory, QuotaExceeded, StorageFull};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::alloc::{Allocator, Phys};
@@ -98,30 +97,29 @@ pub struct SpareBlocks {
     device: Weak<dyn BlockDevice>,
     free: SharedAllocator,
     /// Where the search continues, towards the beginning of the file.
-    end: AtomicU64,
+    end: Phys,
 }
 
 impl SpareBlocks {
     pub fn new(device: &Arc<dyn BlockDevice>, free: SharedAllocator) -> Self {
-        Self { device: Arc::downgrade(device), free, end: AtomicU64::new(0) }
+        Self { device: Arc::downgrade(device), free, end: 0 }
     }
 
     /// Returns about this much to the file system, however scattered it is; `false` if nothing could be returned.
-    pub fn release(&self, bytes: u64) -> bool {
+    pub fn release(&mut self, bytes: u64) -> bool {
         let Some(device) = self.device.upgrade() else { return false };
         let wanted = bytes.div_ceil(BLOCK).max(Allocator::HOLE_MIN);
         let (mut released, mut has_wrapped) = (0, false);
-        let mut end = self.end.load(Ordering::Relaxed);
         while released < wanted && self.free.lock().spare() > 0 {
-            if end == 0 {
+            if self.end == 0 {
                 if std::mem::replace(&mut has_wrapped, true) {
                     break;
                 }
-                end = self.free.lock().never_written();
+                self.end = self.free.lock().never_written();
             }
-            let start = end.saturating_sub(SEARCH);
-            let taken = self.free.lock().take_any_spare(start..end, STEP.min(wanted - released));
-            end = taken.as_ref().map_or(start, |run| run.start);
+            let start = self.end.saturating_sub(SEARCH);
+            let taken = self.free.lock().take_any_spare(start..self.end, STEP.min(wanted - released));
+            self.end = taken.as_ref().map_or(start, |run| run.start);
             if let Some(run) = taken {
                 let blocks = run.end - run.start;
                 if !matches!(punch(&*device, &self.free, run), Ok(true)) {
@@ -130,7 +128,6 @@ impl SpareBlocks {
                 released += blocks;
             }
         }
-        self.end.store(end, Ordering::Relaxed);
         released > 0
     }
 }

@@ -11,20 +11,24 @@ use crate::alloc::{Allocator, Phys, Run};
 use crate::bitmap::Bitmap;
 use crate::chunk_map::CountedOwners;
 use crate::data_label;
-use crate::device::{Access, Devices};
+use crate::device::{Access, Devices, Layout};
+use crate::holes::{self, SpareBlocks};
 use crate::key;
 use crate::key_filter::KeyFilter;
 use crate::kv::{KvBase, KvError, Table};
 use crate::onode::{BLOCK, Chunk, Onode, parse_chunk_key};
 use crate::overlay::{Layers, Overlay};
 use crate::owners::{GROUP, Owners, parse_group_key, place};
-use crate::raw;
+use crate::raw::{self, SharedAllocator};
 use crate::read::decode_row;
 use crate::record::{Meta, decode_meta};
 use crate::space::{Count, Counts, Space};
 use crate::store::OpenError;
 use crate::superblock::Superblock;
 use crate::wal::{LogDamage, ReplayError, Wal};
+
+/// A replay needs less free space than this on its file system.
+const ENOUGH_FOR_REPLAY: u64 = 2 << 30;
 
 /// Opens the files of an existing store. An empty file means that data was lost, and must not pass for a new store.
 pub fn open_existing(dir: &Path, superblock: &Superblock, access: Access) -> Result<Devices, OpenError> {
@@ -55,7 +59,25 @@ pub fn recover_with(
     superblock: &Superblock,
     damage: LogDamage,
 ) -> Result<Wal, OpenError> {
-    replay(devices, base, superblock, damage, |taken| raw::share_during_replay(devices, base, superblock.size, taken))
+    let share = |taken: &[Run]| {
+        devices.volume.set_spare(spare_during_replay(devices, base, superblock.size, taken));
+        raw::share_during_replay(devices, base, superblock.size, taken)
+    };
+    let replayed = replay(devices, base, superblock, damage, share);
+    // Later writes use these blocks.
+    devices.volume.set_spare(None);
+    replayed
+}
+
+/// On a file system that may be too full for the checkpoint that ends a replay: the blocks that neither the last checkpoint
+/// nor the log needs.
+fn spare_during_replay(devices: &Devices, base: &dyn KvBase, size: u64, taken: &[Run]) -> Option<SpareBlocks> {
+    if !matches!(devices.layout, Layout::Files) || !devices.volume.has_less_than(ENOUGH_FOR_REPLAY) {
+        return None;
+    }
+    let mut free = Allocator::with_taken(size / BLOCK, base.used_blocks().ok()??, taken)?;
+    holes::find(&*devices.block, &mut free);
+    Some(SpareBlocks::new(&devices.block, SharedAllocator::new(free)))
 }
 
 /// As [`recover`], without relying on the stored map of used blocks: if that is wrong, new metadata could overwrite objects.

@@ -355,8 +355,8 @@ impl Store {
             if options.discard {
                 segments.enable_discards();
             }
-        } else if options.discard && matches!(devices.layout, Layout::Files) {
-            devices.volume.set_spare(SpareBlocks::new(&devices.block, alloc.clone()));
+        } else if let Layout::Files = devices.layout {
+            devices.volume.set_spare(Some(SpareBlocks::new(&devices.block, alloc.clone())));
         }
         layers.present = present;
         layers.base_ids = mark.next_id;

@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use crate::device::BlockDevice;
@@ -104,7 +104,7 @@ pub struct Volume {
     known: Mutex<Known>,
     /// The intended size of the reserve.
     reserve: Mutex<u64>,
-    spare: OnceLock<SpareBlocks>,
+    spare: Mutex<Option<SpareBlocks>>,
     /// The store is open: writes wait for space instead of failing.
     waits: AtomicBool,
     /// The number of writes that are waiting.
@@ -123,7 +123,7 @@ impl Volume {
             share: Mutex::default(),
             known: Mutex::default(),
             reserve: Mutex::default(),
-            spare: OnceLock::new(),
+            spare: Mutex::default(),
             waits: AtomicBool::new(false),
             waiting: AtomicU32::new(0),
             stopped: Condvar::new(),
@@ -137,8 +137,13 @@ impl Volume {
     }
 
     /// Lets writes use the space of these blocks.
-    pub(crate) fn set_spare(&self, spare: SpareBlocks) {
-        self.spare.get_or_init(|| spare);
+    pub(crate) fn set_spare(&self, spare: Option<SpareBlocks>) {
+        *locked(&self.spare) = spare;
+    }
+
+    /// Whether the file system has less than this free.
+    pub(crate) fn has_less_than(&self, bytes: u64) -> bool {
+        self.below.as_ref().is_some_and(|below| below.space().is_ok_and(|(free, _)| free < bytes))
     }
 
     /// Sets whether writes wait for space.
@@ -204,7 +209,7 @@ impl Volume {
 
     /// Releases some spare blocks for a write; `false` if there are none.
     fn use_spare(&self, bytes: u64) -> bool {
-        let released = self.spare.get().is_some_and(|spare| spare.release(bytes));
+        let released = locked(&self.spare).as_mut().is_some_and(|spare| spare.release(bytes));
         locked(&self.known).space = None;
         released
     }
@@ -242,7 +247,7 @@ impl Volume {
         loop {
             match write() {
                 Err(e) if is_full(&e) => {
-                    // The reserve last: unlike spare blocks, it is there for the replay of the log.
+                    // The reserve last: it works on any file system.
                     if spare_tries < SPARE_TRIES && self.use_spare(bytes) {
                         spare_tries += 1;
                         continue;

@@ -21,10 +21,7 @@ pub fn share_during_replay<'a>(
 ) -> Result<(), OpenError> {
     let Layout::Raw(segments) = &devices.layout else { return Ok(()) };
     let used = base.used_blocks()?.ok_or_else(|| OpenError::Recovery("its free blocks are unknown".to_owned()))?;
-    let mut free = Allocator::with(size / BLOCK, used).ok_or(OpenError::BlocksBeyondEnd)?;
-    for (first, n) in taken {
-        (*first..first + n).for_each(|block| _ = free.claim(block));
-    }
+    let mut free = Allocator::with_taken(size / BLOCK, used, taken).ok_or(OpenError::BlocksBeyondEnd)?;
     claim(&mut free, devices.layout.reserved())?;
     segments.share(SharedAllocator::new(free));
     Ok(())

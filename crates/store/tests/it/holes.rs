@@ -2,7 +2,7 @@
 
 use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
-use store::{BlockDevice, Options, Store, Superblock};
+use store::{BlockDevice, OpenError, Options, Store, Superblock};
 
 use crate::full::{OBJECT, remove, write};
 use crate::gen_txn::{Rng, apply_both, contents, findings, first_txn, object, options, superblock, txn};
@@ -81,6 +81,61 @@ fn metadata_gets_the_space_of_deleted_data_on_a_full_file_system() {
         assert!(store.read(Coll::Meta, &object(n), 0, u64::MAX).unwrap().unwrap() == data(n), "object {n}");
     }
     assert_eq!(findings(&disk), []);
+}
+
+fn open_with_long_log(disk: &SimDisk) -> Result<Store, OpenError> {
+    Store::open_devices(disk.devices(), Options::default(), "sim", &Superblock { wal_ring: 16 << 20, ..superblock() })
+}
+
+/// Deletes so many objects, and then leaves more metadata in the log than the reserve has space for. Returns the contents.
+fn delete_and_fill_the_log(disk: &SimDisk, deleted: u64) -> MemStore {
+    let (mut rng, mut model) = (Rng(1), MemStore::new());
+    let mut run = |txns: Vec<Transaction>| {
+        let store = open_with_long_log(disk).unwrap();
+        for txn in txns {
+            apply_both(&store, &mut model, 0, &txn);
+            store.commit_step().unwrap();
+        }
+        store
+    };
+    let first = [first_txn()].into_iter().chain((0..100).map(write)).chain((40..40 + deleted).map(remove));
+    run(first.collect()).close().unwrap();
+    let mut omap = |n, len| {
+        let value: Vec<u8> = (0..len).map(|_| rng.next() as u8).collect();
+        let keys = [("key".into(), value.into())].into();
+        Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(n), keys }] }
+    };
+    // The first omap is too large for a record, and is spilled into `block`.
+    run(vec![omap(200, 1_500_000), write(300), remove(99), omap(201, 900_000), omap(202, 900_000)]);
+    model
+}
+
+#[test]
+fn a_replay_gets_the_space_of_deleted_data_wherever_the_power_fails() {
+    let ((disk, space), mut rng) = (SimDisk::within(60 << 20), Rng(2));
+    let expected = contents(&delete_and_fill_the_log(&disk, 40)).unwrap();
+    space.set_used_by_others(u64::MAX);
+    for steps in 0.. {
+        let first = disk.crash(CrashLoss::Random, &mut |n| rng.below(n));
+        first.fail_after(Some(steps));
+        let is_done = open_with_long_log(&first).is_ok();
+        let second = first.crash(CrashLoss::Random, &mut |n| rng.below(n));
+        assert!(contents(&open_with_long_log(&second).unwrap()).unwrap() == expected, "after {steps} steps");
+        if is_done {
+            assert!(first.discarded() > 2 << 20, "{}", first.discarded());
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_replay_without_enough_space_leaves_the_blocks_that_its_log_needs() {
+    let (disk, space) = SimDisk::within(60 << 20);
+    let expected = contents(&delete_and_fill_the_log(&disk, 8)).unwrap();
+    space.set_used_by_others(u64::MAX);
+    assert!(open_with_long_log(&disk).is_err() && disk.discarded() > 0);
+    space.set_used_by_others(0);
+    assert!(contents(&open_with_long_log(&disk).unwrap()).unwrap() == expected);
 }
 
 #[test]
