@@ -76,7 +76,7 @@ fn finding(f: &Facts, pgs: &[(PgId, &PgFacts)]) -> Finding {
         Advice::new(Command::unset(flag), "clears the flag; the PGs copy data again", safety::only_adds_copies())
             .with_risk("recovery competes with clients for disk time")
     };
-    Finding {
+    let mut finding = Finding {
         evidence,
         data: match degraded {
             0 => "intact: every object has all its copies, though not all in their final place".into(),
@@ -89,7 +89,12 @@ fn finding(f: &Facts, pgs: &[(PgId, &PgFacts)]) -> Finding {
         health: codes(&["PG_DEGRADED", "OBJECT_MISPLACED", "PG_BACKFILL_FULL", "PG_RECOVERY_FULL"]),
         pgs: ids,
         ..Finding::new("moving", severity, sentence)
+    };
+    if in_state("recovery_toofull") > 0 {
+        finding.io =
+            "in PGs that are recovery_toofull, operations on objects that a full OSD lacks may be blocked".into();
     }
+    finding
 }
 
 /// `osd.1 is`, for a sentence about what is too full.
@@ -108,6 +113,7 @@ fn waiting(f: &Facts, left: u64, flags: &[&str], too_full: usize) -> Waiting {
     }
     match f.recovering_objects_per_sec {
         0 if too_full > 0 => Waiting::no("will not help until there is free space"),
+        _ if too_full > 0 => Waiting::no("helps the blocked PGs only if space becomes free; the others continue"),
         0 => Waiting::yes(None, "will help; there is no estimate yet: ask again in a few seconds"),
         rate => {
             let secs = left.div_ceil(rate);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use sorted::{SortedMap, SortedSet};
-use types::OsdId;
+use types::{OsdId, PgId};
 
 use super::RECOVERY_TRAFFIC;
 use crate::command::Command;
@@ -23,6 +23,8 @@ enum Bottleneck {
     Queue(OsdId),
     /// The PG's state: peering, min_size, a missing object.
     Pg(String),
+    /// One of the PG's OSDs has too little free space.
+    Space,
     Unknown,
 }
 
@@ -80,7 +82,11 @@ fn bottlenecks(f: &Facts, osd: OsdId, op: &SlowOp) -> Vec<Bottleneck> {
         if reason.contains("source of a copy") {
             return vec![Bottleneck::Pg("the PG of the object that they copy".to_owned())];
         }
-        let pg = f.pgs.iter().find(|(id, _)| op.description.contains(&format!(" {id}")));
+        if reason.contains("waiting for room") {
+            return vec![Bottleneck::Space];
+        }
+        let named = op.description.split(' ').nth(1).and_then(|word| word.parse::<PgId>().ok());
+        let pg = named.and_then(|id| f.pgs.get_key_value(&id));
         let text = pg.map_or_else(|| reason.to_owned(), |(id, pg)| format!("PG {id} ({})", pg.state_text));
         vec![Bottleneck::Pg(text)]
     };
@@ -113,6 +119,9 @@ fn finding(f: &Facts, bottleneck: &Bottleneck, mut osds: Vec<OsdId>, evidence: V
         }
         Bottleneck::Queue(osd) => ("slow-queue", format!("Operations are slow: osd.{osd} is overloaded."), Some(*osd)),
         Bottleneck::Pg(pg) => ("slow-pg", format!("Operations are blocked by {pg}."), None),
+        Bottleneck::Space => {
+            ("slow-space", "Writes are blocked: an OSD of their PGs has too little free space.".to_owned(), None)
+        }
         Bottleneck::Unknown => ("slow", "Operations are slow, for an unknown reason.".to_owned(), None),
     };
     let advice = advice(f, bottleneck, culprit, osds.first().copied());
@@ -123,6 +132,7 @@ fn finding(f: &Facts, bottleneck: &Bottleneck, mut osds: Vec<OsdId>, evidence: V
         io: "delayed for these operations only".into(),
         waiting: match bottleneck {
             Bottleneck::Pg(_) => Waiting::no("will not help until that is fixed: see the finding about the PG"),
+            Bottleneck::Space => Waiting::no("will not help until there is free space: `ceph osd df` shows where"),
             Bottleneck::Queue(_) => Waiting::yes(None, "will help when clients reduce their load"),
             _ => Waiting::no("helps only if the disk or network recovers"),
         },
@@ -156,6 +166,22 @@ pub(super) fn stop_slow_osd(f: &Facts, osd: OsdId) -> Advice {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::facts::PgFacts;
+
+    #[test]
+    fn an_operation_is_blocked_by_its_own_pg_or_by_a_lack_of_space() {
+        let mut f = Facts::default();
+        for id in ["1.1", "1.1a"] {
+            f.pgs.insert(id.parse().unwrap(), PgFacts { state_text: "peering".into(), ..PgFacts::default() });
+        }
+        let found = |reason| {
+            let description = "osd_op(client.4123.0:17 1.1a 1:58000000:::a:head [write 0~5])".to_owned();
+            let place = format!("its PG's state on osd.1 (waiting for {reason})");
+            bottlenecks(&f, 1, &SlowOp { description, place, ..SlowOp::default() })
+        };
+        assert_eq!(found("peered"), [Bottleneck::Pg("PG 1.1a (peering)".to_owned())]);
+        assert_eq!(found("room"), [Bottleneck::Space]);
+    }
 
     #[test]
     fn a_copy_that_waits_for_its_source_blames_neither_a_disk_nor_its_own_pg() {
