@@ -118,7 +118,10 @@ impl SpareBlocks {
                 self.end = self.free.lock().never_written();
             }
             let start = self.end.saturating_sub(SEARCH);
-            let taken = self.free.lock().take_any_spare(start..self.end, STEP.min(wanted - released));
+            let (mut free, most) = (self.free.lock(), STEP.min(wanted - released));
+            // Long runs first: on some file systems, short holes free nothing.
+            let taken = free.take_spare(start..self.end, most).or_else(|| free.take_any_spare(start..self.end, most));
+            drop(free);
             self.end = taken.as_ref().map_or(start, |run| run.start);
             if let Some(run) = taken {
                 let blocks = run.end - run.start;

@@ -143,9 +143,7 @@ fn replay(
         }
         Ok(())
     })?;
-    if replayed.last_txn > 0 {
-        write_pieces(devices, from_mark(), mark.applied_txn + 1..wal.next_txn())?;
-    }
+    let logged = (replayed.last_txn > 0).then(|| mark.applied_txn + 1..wal.next_txn());
     if wal.next_txn() <= mark.applied_txn {
         // The batch at the mark was synced before the checkpoint, which has its first transactions.
         tracing::warn!("the log has lost transactions that were synced: its disk is damaged, or ignores flushes");
@@ -157,11 +155,14 @@ fn replay(
         (replayed.last_txn, replayed.next_id) = (first_unused - 1, replayed.next_id.max(mark.next_id));
     }
     if replayed.last_txn > 0 {
+        let taken: Vec<Run> = replayed.taken.iter().chain(&spilled_to).copied().collect();
+        share(&taken)?;
+        if let Some(txns) = logged {
+            write_pieces(devices, from_mark(), txns)?;
+        }
         devices.block.sync()?;
         // The process that extended the log may have ended before it synced it, but the new mark must lie within it.
         devices.wal.sync()?;
-        let taken: Vec<Run> = replayed.taken.iter().chain(&spilled_to).copied().collect();
-        share(&taken)?;
         let mark = wal.mark_after(replayed.last_txn, replayed.next_id);
         base.apply(&replayed, mark)?;
         base.refresh()?;

@@ -571,6 +571,8 @@ impl Store {
 impl Drop for Store {
     fn drop(&mut self) {
         self.join();
+        // A reader may outlive the lock, and then others use these blocks.
+        self.reader.shared.devices.volume.set_spare(None);
     }
 }
 
