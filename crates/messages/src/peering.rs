@@ -191,8 +191,11 @@ pub struct MOSDPGLeaseAck {
     pub wants_committed_to: bool,
     /// Not in Ceph: 0 if the sender has plenty of space, else −1 minus its free MiB. Older versions do not say.
     pub free_space: Option<i32>,
+    /// Not in Ceph: the size of the sender's store, on which its reserve depends. Older versions do not say.
+    pub store_size: Option<u64>,
 }
-message!(MOSDPGLeaseAck = 134, v 3 / 1; epoch, spgid, lease_ack, since 2 wants_committed_to, since 3 free_space);
+message!(MOSDPGLeaseAck = 134, v 4 / 1;
+    epoch, spgid, lease_ack, since 2 wants_committed_to, since 3 free_space, since 4 store_size);
 
 /// `MOSDPGCreate2`: a monitor asks the primary to create new PGs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

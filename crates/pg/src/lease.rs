@@ -261,10 +261,10 @@ impl PgCopy {
 
     pub(crate) fn acknowledge_lease(&self, env: &mut Env, wants_committed_to: bool) {
         let (epoch, spgid, lease_ack) = (self.map.epoch, self.id, self.leases.ack());
-        let free_space = Some(env.space.local_report());
+        let (free_space, store_size) = (Some(env.space.local_report()), Some(env.space.local_size()));
         env.send_osd(
             self.ua.acting_primary,
-            MOSDPGLeaseAck { epoch, spgid, lease_ack, wants_committed_to, free_space },
+            MOSDPGLeaseAck { epoch, spgid, lease_ack, wants_committed_to, free_space, store_size },
         );
     }
 
@@ -321,6 +321,7 @@ impl Primary {
             return;
         }
         env.space.reported_with_lease(env.now.mono, from, m.free_space);
+        env.space.reported_size(from, m.store_size);
         self.take_lease_ack(pg, env, from, &m.lease_ack);
         if m.wants_committed_to && pg.is_acting(from) {
             self.send_lease(pg, env, from);

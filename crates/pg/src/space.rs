@@ -40,6 +40,22 @@ const SMALL_LOGS: u64 = 256;
 /// that exceeds a primary's share gets its turn, and an OSD of an older version, which reports only for writes, does so again.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 
+/// How much of a disk a write must leave free.
+#[derive(Debug, Clone, Copy)]
+enum Reserve {
+    Usual,
+    Hard,
+}
+
+impl Reserve {
+    fn of(self, disk_size: u64) -> u64 {
+        match self {
+            Self::Usual => RESERVE.min(disk_size / RESERVE_DIVISOR),
+            Self::Hard => HARD_RESERVE.min(disk_size / HARD_RESERVE_DIVISOR),
+        }
+    }
+}
+
 /// The free space that an OSD reported.
 #[derive(Debug, Clone, Copy)]
 struct SpaceReport {
@@ -66,8 +82,10 @@ pub struct PeerSpace {
     local_free: u64,
     /// Data that was submitted during the present input, which the store does not count yet.
     just_submitted: u64,
-    /// Size of our own store. Others are assumed to be as large.
+    /// Size of our own store.
     local_size: u64,
+    /// Those of other stores. One that has not said is assumed to be as large as ours.
+    sizes: SortedMap<OsdId, u64>,
     /// The last report of each OSD that is low on space.
     reports: SortedMap<OsdId, SpaceReport>,
     /// The OSDs that are full according to the map.
@@ -86,6 +104,7 @@ impl Default for PeerSpace {
             local_free: u64::MAX,
             just_submitted: 0,
             local_size: u64::MAX,
+            sizes: SortedMap::new(),
             reports: SortedMap::new(),
             full: SortedSet::new(),
             in_flight: SortedMap::new(),
@@ -170,11 +189,11 @@ impl PeerSpace {
     }
 
     fn reserve(&self) -> u64 {
-        RESERVE.min(self.local_size / RESERVE_DIVISOR)
+        Reserve::Usual.of(self.local_size)
     }
 
     fn hard_reserve(&self) -> u64 {
-        HARD_RESERVE.min(self.local_size / HARD_RESERVE_DIVISOR)
+        Reserve::Hard.of(self.local_size)
     }
 
     /// Forgets the reports of OSDs that are gone, or that are no longer full and send no new one. A report stays valid while
@@ -187,6 +206,8 @@ impl PeerSpace {
             let is_outdated = !report.is_renewed && was_full.contains(osd) && !is_full(*osd);
             map.exists(*osd) && !map.is_destroyed(*osd) && !is_outdated
         });
+        // It may return with another disk.
+        self.sizes.retain(|osd, _| map.is_up(*osd));
         self.full = (0..map.max_osd()).filter(|osd| is_full(*osd)).collect();
     }
 
@@ -221,6 +242,15 @@ impl PeerSpace {
         if let Some(last) = self.reports.get_mut(&osd) {
             last.is_renewed = report.is_some();
         }
+    }
+
+    pub(crate) fn local_size(&self) -> u64 {
+        self.local_size
+    }
+
+    /// The size of a replica's store, which comes with the acknowledgement of a lease.
+    pub(crate) fn reported_size(&mut self, osd: OsdId, size: Option<u64>) {
+        self.sizes.extend(size.map(|size| (osd, size)));
     }
 
     /// A write of this size was sent to the OSD.
@@ -264,15 +294,16 @@ impl PeerSpace {
         self.in_flight.retain(|_, pgs| !pgs.is_empty());
     }
 
-    fn fits(&self, now: Duration, osd: OsdId, bytes: u64, reserve: u64) -> bool {
+    fn fits(&self, now: Duration, osd: OsdId, bytes: u64, reserve: Reserve) -> bool {
         // If we are low on space ourselves, assume that OSDs without a report are as well.
         let ours = SpaceReport { bytes: self.local_free, at: now, is_renewed: false };
         let assumed = (self.local_free < LOW_SPACE).then_some(ours);
         let Some(report) = self.reports.get(&osd).copied().or(assumed) else { return true };
         let in_flight: u64 = self.in_flight.get(&osd).map_or(0, |pgs| pgs.values().sum());
         let is_idle = in_flight == 0 && now.saturating_sub(report.at) > IDLE_AFTER;
-        let free = report.bytes.saturating_sub(if is_idle { self.hard_reserve() } else { reserve });
-        let is_only_write = in_flight == 0 && (is_idle || self.fits_from_all(report.bytes, bytes));
+        let size = self.sizes.get(&osd).copied().unwrap_or(self.local_size);
+        let free = report.bytes.saturating_sub(if is_idle { Reserve::Hard } else { reserve }.of(size));
+        let is_only_write = in_flight == 0 && (is_idle || self.fits_from_all(report.bytes, size, bytes));
         bytes <= free && (is_only_write || in_flight + bytes <= self.share(free))
     }
 
@@ -283,8 +314,8 @@ impl PeerSpace {
 
     /// Whether every primary could send one write of this size at the same time. Their overhead is covered by the store's
     /// own reserve, which reports do not include.
-    fn fits_from_all(&self, free: u64, bytes: u64) -> bool {
-        bytes <= self.share(free.saturating_add(self.hard_reserve()))
+    fn fits_from_all(&self, free: u64, disk_size: u64, bytes: u64) -> bool {
+        bytes <= self.share(free.saturating_add(Reserve::Hard.of(disk_size)))
     }
 }
 
@@ -307,7 +338,7 @@ impl Primary {
         if need == 0 || tries && need <= WRITE_MIN && !adds_metadata(env.store, txn) {
             return Admission::Admit;
         }
-        let reserve = if tries { env.space.hard_reserve() } else { env.space.reserve() };
+        let reserve = if tries { Reserve::Hard } else { Reserve::Usual };
         match self.fits_everywhere(pg, env, need, reserve) {
             true => Admission::Admit,
             false if tries => Admission::Refuse,
@@ -318,11 +349,12 @@ impl Primary {
     /// Whether the PG itself may change the info of an object, which may have large attributes.
     pub(crate) fn has_space_for_info(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
         let need = env.space.is_low().then(|| space_for_info(env.store, pg.coll(), &soid.clone().into())).flatten();
-        need.is_none_or(|need| self.fits_everywhere(pg, env, need, env.space.hard_reserve()))
+        need.is_none_or(|need| self.fits_everywhere(pg, env, need, Reserve::Hard))
     }
 
-    fn fits_everywhere(&self, pg: &PgCopy, env: &Env, need: u64, reserve: u64) -> bool {
-        let fits_here = env.space.local_free >= reserve + need && env.space.fits_from_all(env.space.local_free, need);
+    fn fits_everywhere(&self, pg: &PgCopy, env: &Env, need: u64, reserve: Reserve) -> bool {
+        let (free, size) = (env.space.local_free, env.space.local_size);
+        let fits_here = free >= reserve.of(size) + need && env.space.fits_from_all(free, size, need);
         let mut others = self.actingbackfill.iter().filter(|o| **o != pg.whoami);
         fits_here && others.all(|osd| env.space.fits(env.now.mono, *osd, need, reserve))
     }
@@ -341,11 +373,11 @@ impl Primary {
     /// Unlike in Ceph, a full OSD that lacks no objects stops no recovery. Otherwise nothing would be copied to a new OSD that
     /// was added because the others are full. [Missed deletes](Self::missed_deletes) go on in any case.
     pub(crate) fn is_too_full_to_recover(&self, pg: &PgCopy, env: &Env) -> bool {
-        let (chunk, reserve) = (env.cfg.recovery_max_chunk, env.space.reserve());
+        let chunk = env.cfg.recovery_max_chunk;
         let lacks_space = |osd: &OsdId| match *osd == pg.whoami {
-            true => env.space.local_free < reserve + chunk,
+            true => env.space.local_free < env.space.reserve() + chunk,
             // One that reports nothing has plenty, however little we have; if not, it defers our pushes.
-            false => env.space.reports.contains_key(osd) && !env.space.fits(env.now.mono, *osd, chunk, reserve),
+            false => env.space.reports.contains_key(osd) && !env.space.fits(env.now.mono, *osd, chunk, Reserve::Usual),
         };
         if self.is_backfilling() {
             return self.backfill_targets.iter().any(lacks_space);
@@ -415,20 +447,20 @@ mod tests {
 
     #[test]
     fn an_osd_without_a_report_or_with_plenty_of_space_takes_everything() {
-        assert!(with_report(0).fits(NOW, 2, 1 << 40, RESERVE));
-        assert!(with_report(-1).fits(NOW, 1, 1 << 40, RESERVE));
+        assert!(with_report(0).fits(NOW, 2, 1 << 40, Reserve::Usual));
+        assert!(with_report(-1).fits(NOW, 1, 1 << 40, Reserve::Usual));
     }
 
     #[test]
     fn a_primary_has_no_more_in_flight_than_its_share_of_the_reported_space() {
         let mut space = with_report(-1 - (64 + 30));
-        assert!(space.fits(NOW, 2, 30 << 20, RESERVE), "a single write may exceed the share");
-        assert!(!space.fits(NOW, 2, 31 << 20, RESERVE));
+        assert!(space.fits(NOW, 2, 30 << 20, Reserve::Usual), "a single write may exceed the share");
+        assert!(!space.fits(NOW, 2, 31 << 20, Reserve::Usual));
         space.sent(2, PG, 6 << 20);
-        assert!(space.fits(NOW, 2, 4 << 20, RESERVE));
-        assert!(!space.fits(NOW, 2, 5 << 20, RESERVE));
+        assert!(space.fits(NOW, 2, 4 << 20, Reserve::Usual));
+        assert!(!space.fits(NOW, 2, 5 << 20, Reserve::Usual));
         space.committed(2, PG, 6 << 20);
-        assert!(space.fits(NOW, 2, 5 << 20, RESERVE));
+        assert!(space.fits(NOW, 2, 5 << 20, Reserve::Usual));
     }
 
     #[test]
@@ -436,7 +468,7 @@ mod tests {
         let mut space = with_report(-1 - (64 + 30));
         space.sent(2, PG, 20 << 20);
         space.forget(PG);
-        assert!(space.fits(NOW, 2, 30 << 20, RESERVE));
+        assert!(space.fits(NOW, 2, 30 << 20, Reserve::Usual));
     }
 
     #[test]
@@ -453,38 +485,38 @@ mod tests {
         let (up, full) = (osd_state::EXISTS | osd_state::UP, osd_state::EXISTS | osd_state::UP | osd_state::FULL);
         for state in [up, osd_state::EXISTS, up, full] {
             space.new_map(&map(state));
-            assert!(!space.fits(NOW, 2, 4 << 20, RESERVE));
+            assert!(!space.fits(NOW, 2, 4 << 20, Reserve::Usual));
         }
         space.new_map(&map(up));
-        assert!(space.fits(NOW, 2, 4 << 20, RESERVE), "it is no longer full");
+        assert!(space.fits(NOW, 2, 4 << 20, Reserve::Usual), "it is no longer full");
         space.reported(NOW, 2, -1);
         space.new_map(&map(osd_state::EXISTS | osd_state::DESTROYED));
-        assert!(space.fits(NOW, 2, 4 << 20, RESERVE));
+        assert!(space.fits(NOW, 2, 4 << 20, Reserve::Usual));
     }
 
     #[test]
     fn on_a_small_disk_others_are_assumed_to_have_no_more_space_than_we_have() {
         let mut space = PeerSpace { primaries: 3, ..PeerSpace::default() };
         space.set_local(13 << 20, 21 << 20);
-        assert!(space.fits(NOW, 1, 4 << 20, space.reserve()));
+        assert!(space.fits(NOW, 1, 4 << 20, Reserve::Usual));
         space.sent(1, PG, 4 << 20);
-        assert!(!space.fits(NOW, 1, 4 << 20, space.reserve()), "the other primaries may have one in flight, too");
+        assert!(!space.fits(NOW, 1, 4 << 20, Reserve::Usual), "the other primaries may have one in flight, too");
     }
 
     #[test]
     fn nothing_fits_on_a_full_disk() {
-        assert!(!with_report(-1).fits(NOW, 2, 1, HARD_RESERVE));
+        assert!(!with_report(-1).fits(NOW, 2, 1, Reserve::Hard));
     }
 
     #[test]
     fn an_idle_osd_gets_one_write_that_fits_into_the_reported_space() {
         let (mut space, later) = (with_report(-1 - 40), Duration::from_secs(6));
-        assert!(!space.fits(NOW, 2, 1 << 20, RESERVE));
+        assert!(!space.fits(NOW, 2, 1 << 20, Reserve::Usual));
         space.reported_with_lease(later, 2, Some(-1 - 40));
-        assert!(space.fits(later, 2, 16 << 20, RESERVE));
-        assert!(!space.fits(later, 2, 17 << 20, RESERVE));
+        assert!(space.fits(later, 2, 16 << 20, Reserve::Usual));
+        assert!(!space.fits(later, 2, 17 << 20, Reserve::Usual));
         space.sent(2, PG, 1 << 20);
-        assert!(!space.fits(later, 2, 1 << 20, RESERVE), "one at a time");
+        assert!(!space.fits(later, 2, 1 << 20, Reserve::Usual), "one at a time");
     }
 
     #[test]

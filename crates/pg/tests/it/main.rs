@@ -304,6 +304,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             let count = |prefix: &[u8]| keys.iter().filter(|(key, _)| key.as_bytes().starts_with(prefix)).count();
             return Some(format!("{} entries, {} dups", count(b"0"), count(b"dup_")));
         }
+        ["free_space", osd, mib, "of", size] => {
+            c.set_space(num(osd), (num(mib) as u64) << 20, (num(size) as u64) << 20)
+        }
         ["no_recovery_below_min_size"] => c.cfg.allow_recovery_below_min_size = false,
         ["recheck_space"] => c.with_pg(primary, pg::Pg::recheck_space),
         ["pool_full", on] => {
