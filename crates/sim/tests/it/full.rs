@@ -86,7 +86,8 @@ fn writes_continue_when_a_replica_has_space_again_though_no_map_showed_it_full()
     let mut c = idle_cluster(2);
     c.more_writes(10);
     c.world.crash(c.mons[0]);
-    c.world.set_free_space(c.osds[2], 20 << 20);
+    // Less than the reserve of so small a disk.
+    c.world.set_free_space(c.osds[2], 1500 << 10);
     until_it_waits(&mut c);
     c.world.set_free_space(c.osds[2], 10 << 30);
     c.more_writes(50);
