@@ -47,6 +47,8 @@ struct Object {
     attrs: SortedMap<ByteStr, Bytes>,
     omap_header: Bytes,
     omap: BTreeMap<ByteStr, Bytes>,
+    /// Of its keys and values.
+    omap_bytes: u64,
     /// See [`MemStore::make_data_unreadable`] and the methods after it.
     data_unreadable: bool,
     omap_unreadable: bool,
@@ -61,6 +63,10 @@ fn change(page: &mut Bytes, change: impl FnOnce(&mut [u8])) {
     own.resize(PAGE as usize, 0);
     change(&mut own);
     *page = own.freeze();
+}
+
+fn pair_bytes(key: &ByteStr, value: &Bytes) -> u64 {
+    (key.len() + value.len()) as u64
 }
 
 impl Object {
@@ -118,6 +124,21 @@ impl Object {
         // Only the last page can reach beyond the object's end.
         let beyond = self.pages.last_key_value().map_or(0, |(i, _)| ((i + 1) * PAGE).saturating_sub(self.size));
         PoolSpace { allocated, stored: allocated - beyond, ..PoolSpace::default() }
+    }
+
+    fn set_key(&mut self, key: &ByteStr, value: &Bytes) {
+        self.remove_key(key);
+        self.omap_bytes += pair_bytes(key, value);
+        self.omap.insert(key.clone(), value.clone());
+    }
+
+    fn remove_key(&mut self, key: &ByteStr) {
+        self.omap_bytes -= self.omap.remove(key).map_or(0, |value| pair_bytes(key, &value));
+    }
+
+    fn metadata_bytes(&self) -> u64 {
+        let attrs: u64 = self.attrs.iter().map(|(name, value)| pair_bytes(name, value)).sum();
+        attrs + self.omap_header.len() as u64 + self.omap_bytes
     }
 
     fn read(&self, off: u64, len: u64) -> Bytes {
@@ -394,21 +415,23 @@ impl MemStore {
             TxOp::OmapClear { coll, oid } => {
                 if let Some(o) = self.find(*coll, oid)? {
                     o.omap.clear();
+                    o.omap_bytes = 0;
                     o.omap_header.clear();
                 }
             }
             TxOp::OmapSet { coll, oid, keys } => {
-                let keys = keys.iter().map(|(k, v)| (k.clone(), v.clone()));
-                self.make(*coll, oid, Some(0))?.omap.extend(keys);
+                let o = self.make(*coll, oid, Some(0))?;
+                keys.iter().for_each(|(key, value)| o.set_key(key, value));
             }
             TxOp::OmapRm { coll, oid, keys } => {
                 if let Some(o) = self.find(*coll, oid)? {
-                    keys.iter().for_each(|k| drop(o.omap.remove(k)));
+                    keys.iter().for_each(|key| o.remove_key(key));
                 }
             }
             TxOp::OmapRmRange { coll, oid, first, last } => {
                 if let Some(o) = self.find(*coll, oid)? {
                     o.omap.retain(|k, _| k < first || k >= last);
+                    o.omap_bytes = o.omap.iter().map(|(key, value)| pair_bytes(key, value)).sum();
                 }
             }
             TxOp::OmapSetHeader { coll, oid, header } => {
@@ -444,8 +467,11 @@ impl MemStore {
 impl ObjectRead for MemStore {
     fn statfs(&self) -> Statfs {
         let total = self.size.unwrap_or(10 << 30);
-        let stored = self.rows.values().flat_map(BTreeMap::values).map(|o| o.space().stored).sum();
-        Statfs { total, available: total.saturating_sub(stored), allocated: stored, stored, ..Statfs::default() }
+        let objects = || self.rows.values().flat_map(BTreeMap::values);
+        let stored = objects().map(|o| o.space().stored).sum();
+        let internal_metadata = objects().map(|o| o.metadata_bytes()).sum();
+        let available = total.saturating_sub(stored + internal_metadata);
+        Statfs { total, available, allocated: stored, stored, internal_metadata, ..Statfs::default() }
     }
 
     fn faster_devices(&self) -> FasterDevices {

@@ -35,6 +35,8 @@ pub struct Mix {
     pub calls: bool,
     /// Most operations write whole objects, so that disks and quotas are used up.
     pub fills: bool,
+    /// The percentage of these that write omap values, omap headers or attributes instead.
+    pub fills_metadata: u64,
     /// The percentage of reads that any member of the PG may serve.
     pub balanced: u64,
 }
@@ -52,8 +54,17 @@ pub enum Snaps {
 
 impl Default for Mix {
     fn default() -> Self {
-        let think = Duration::from_millis(40);
-        Self { objects: 6, depth: 4, think, bytes: 600, snaps: Snaps::None, calls: false, fills: false, balanced: 50 }
+        Self {
+            objects: 6,
+            depth: 4,
+            think: Duration::from_millis(40),
+            bytes: 600,
+            snaps: Snaps::None,
+            calls: false,
+            fills: false,
+            fills_metadata: 0,
+            balanced: 50,
+        }
     }
 }
 
@@ -210,12 +221,24 @@ impl SimClient {
         format!("key-{}", self.rng.below(12))
     }
 
+    fn filling_write(&mut self, mix: &Mix) -> Action {
+        let content = self.unique().iter().copied().cycle().take(mix.bytes as usize).collect();
+        if mix.fills_metadata == 0 || !self.rng.percent(mix.fills_metadata) {
+            return Action::WriteFull(content);
+        }
+        match self.rng.below(4) {
+            0 => Action::SetXattr("large", content),
+            1 => Action::OmapHeader(content),
+            _ => Action::OmapSet([(self.key(), content)].into()),
+        }
+    }
+
     fn some_op(&mut self, mix: &Mix) -> Op {
         if mix.fills {
             return match self.rng.below(100) {
                 0..20 => vec![Action::ReadAll],
                 20..30 => vec![Action::Append(self.unique())],
-                _ => vec![Action::WriteFull(self.unique().iter().copied().cycle().take(mix.bytes as usize).collect())],
+                _ => vec![self.filling_write(mix)],
             };
         }
         if mix.calls && self.rng.percent(30) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, Transaction, TxOp};
+use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, Statfs, Transaction, TxOp};
 use sorted::SortedMap;
 use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Reader, Role, Store, Superblock};
@@ -102,6 +102,10 @@ impl ModelDisk {
     }
 }
 
+fn used(space: &Statfs) -> u64 {
+    space.stored + space.internal_metadata
+}
+
 impl SimStore for ModelDisk {
     fn reader(&self) -> &dyn ObjectRead {
         &self.visible
@@ -116,7 +120,7 @@ impl SimStore for ModelDisk {
         self.visible.apply_in_place(&txn).expect(VALID);
         if self.has_size {
             let space = self.visible.statfs();
-            assert!(space.stored <= space.total, "a write does not fit on its disk: {space:?}");
+            assert!(used(&space) <= space.total, "a write does not fit on its disk: {space:?}");
         }
         self.corrupt_objects.note(&txn);
         self.pending.push_back((token, txn));
@@ -150,7 +154,7 @@ impl SimStore for ModelDisk {
     }
 
     fn set_free_space(&mut self, bytes: u64) {
-        let size = self.visible.statfs().stored + bytes;
+        let size = used(&self.visible.statfs()) + bytes;
         self.visible.set_size(size);
         self.durable.set_size(size);
         self.has_size = true;

@@ -129,7 +129,7 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
         Shape::Long => lengthen(&mut plan, &mut rng),
         Shape::Full => {
             lengthen(&mut plan, &mut rng);
-            shrink_disks(&mut plan);
+            shrink_disks(&mut plan, seed);
         }
         Shape::Sick(victims) => {
             lengthen(&mut plan, &mut rng);
@@ -255,10 +255,11 @@ fn lengthen(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-fn shrink_disks(plan: &mut Plan) {
+fn shrink_disks(plan: &mut Plan, seed: u64) {
     (plan.model_disks, plan.model_disk_bytes) = (true, Some(32 << 20));
     let think = Duration::from_millis(40) * plan.clients as u32;
-    plan.mix = Mix { objects: 400, bytes: 100_000, think, fills: true, ..Mix::default() };
+    let fills_metadata = [0, 30, 100][(seed % 3) as usize];
+    plan.mix = Mix { objects: 400, bytes: 100_000, think, fills: true, fills_metadata, ..Mix::default() };
     plan.options.retain(|(name, _)| name != "osd_recovery_max_chunk");
     plan.options.push(("osd_recovery_max_chunk".to_owned(), "65536".to_owned()));
 }

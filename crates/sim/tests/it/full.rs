@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use rados::{ObjectOp, Request};
 use serde_json::json;
 use sim::client::Mix;
-use sim::{Cluster, Plan};
+use sim::{Cluster, Plan, PoolPlan};
 
 fn cluster(seed: u64, model_disk_bytes: Option<u64>) -> Cluster {
     let mix = Mix { objects: 400, bytes: 100_000, think: Duration::from_millis(20), fills: true, ..Mix::default() };
@@ -121,6 +122,39 @@ fn the_burst_after_a_full_flag_is_cleared_does_not_overfill_a_replica() {
     c.run(2);
     c.world.pause(c.osds[2], Duration::from_secs(3));
     c.run(5);
+    c.world.set_free_space(c.osds[2], 10 << 30);
+    c.settle();
+}
+
+#[test]
+fn omaps_and_attributes_fill_a_cluster_as_data_does() {
+    let mut c = cluster(1, Some(32 << 20));
+    c.work.borrow_mut().mix.fills_metadata = 100;
+    until_it_waits(&mut c);
+    empty(&mut c);
+    delete(&mut c, 10);
+    c.settle();
+}
+
+#[test]
+fn a_pg_waits_if_its_log_does_not_fit_on_the_osd_that_it_moves_to() {
+    let mut c = Cluster::new(5, &Plan { model_disks: true, ..Plan::default() });
+    c.wait_up(3);
+    c.command(&json!({"prefix": "osd out", "ids": ["2"]}));
+    c.create_pool_as(&PoolPlan { size: 2, min_size: 0, pg_num: 2 });
+    c.wait_clean();
+    let pool = c.work.borrow().pools[0];
+    for n in 0..600 {
+        c.ask(Request::Op(Box::new(ObjectOp::new(pool, format!("{n:02000}")).write_full("x".into()))));
+    }
+    c.world.set_free_space(c.osds[2], 1 << 20);
+    c.run(3);
+    c.command(&json!({"prefix": "osd pool set", "pool": "data", "var": "size", "val": "3"}));
+    c.command(&json!({"prefix": "osd in", "ids": ["2"]}));
+    c.wait_pgs(&["active+undersized+degraded+remapped+backfill_toofull"]);
+    c.kill_osd(2);
+    c.start_osd(2);
+    c.wait_up(3);
     c.world.set_free_space(c.osds[2], 10 << 30);
     c.settle();
 }
