@@ -126,3 +126,24 @@ fn waiting(f: &Facts, left: u64, flags: &[&str], too_full: usize) -> Waiting {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Lab;
+
+    #[test]
+    fn a_full_osd_blocks_io_in_a_recovery_but_not_in_a_backfill() {
+        let mut f = Lab::default().facts();
+        let mut said = |state: &str, rate| {
+            let pg = PgFacts { acting: vec![0, 1, 2], degraded: 5, ..PgFacts::in_state(state.to_owned()) };
+            f.recovering_objects_per_sec = rate;
+            finding(&f, &[(PgId::new(1, 0), &pg)])
+        };
+        let (recovery, backfill) = ("active+recovery_toofull+degraded", "active+backfill_toofull+degraded");
+        assert!(said(recovery, 0).io.ends_with("may be blocked"));
+        assert_eq!(said(backfill, 0).io, "not affected");
+        assert_eq!(said(recovery, 0).waiting.text, "will not help until there is free space");
+        assert!(said(recovery, 9).waiting.text.starts_with("helps the blocked PGs only if"));
+    }
+}
