@@ -216,8 +216,8 @@ impl Connection {
     }
 
     /// Ends the session handshake, so that messages can be sent and received.
-    pub fn open(&mut self) {
-        self.rx.set_limits(self.limits);
+    pub fn open(&mut self, is_lossy: bool) {
+        self.rx.set_limits(if is_lossy { self.limits } else { self.limits.lossless() });
         self.phase = Phase::Open;
     }
 

@@ -93,6 +93,11 @@ impl Limits {
         Self { control: self.control, front: 0, middle: 0, data: 0 }
     }
 
+    /// The limits in a lossless session, where a message that is refused would be sent again forever, and hold up all others.
+    pub(crate) fn lossless(self) -> Self {
+        Self { front: self.front.saturating_mul(4), data: self.data.saturating_mul(4), ..self }
+    }
+
     fn max(&self, tag: Tag, index: usize) -> u32 {
         match (tag, index) {
             (Tag::Message, 1) => self.front,

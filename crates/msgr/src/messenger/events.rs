@@ -138,7 +138,7 @@ impl Messenger {
         let Some(l) = self.links.get_mut(&link) else { return };
         let Some(session) = self.sessions.get_mut(&key) else { return };
         if let Some(connection) = &mut l.connection {
-            connection.open();
+            connection.open(session.policy.lossy);
         }
         session.state = SessionState::Open;
         session.backoff = Duration::ZERO;

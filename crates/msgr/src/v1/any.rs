@@ -63,8 +63,11 @@ impl AnyConnection {
         both!(self, c => c.unsent())
     }
 
-    pub fn open(&mut self) {
-        both!(self, c => c.open());
+    pub fn open(&mut self, is_lossy: bool) {
+        match self {
+            Self::V1(c) => c.open(),
+            Self::V2(c) => c.open(is_lossy),
+        }
     }
 
     pub fn poll_event(&mut self) -> Result<Option<ConnEvent>, ProtocolError> {

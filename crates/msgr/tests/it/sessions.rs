@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use msgr::{LinkError, ProtocolError};
+use msgr::{Limits, LinkError, MessageFrame, ProtocolError};
 use types::UTime;
 
 use crate::pair::{Pair, addr, lossless, lossy, message, name};
@@ -352,4 +352,17 @@ fn a_peer_that_never_answers_is_given_up_after_ten_seconds_and_dialled_again() {
         p.sides[0].handle_timeout(p.now);
     }
     assert_eq!(dials, 4);
+}
+
+#[test]
+fn a_lossless_session_takes_larger_messages_than_others() {
+    for (policies, arrived) in [(lossless as fn() -> _, &[1, 2][..]), (lossy, &[])] {
+        let mut p = Pair::new(policies);
+        let conn = p.sides[0].peer(p.now, name(1), &addr(1));
+        let front = vec![0; Limits::default().front as usize + 1].into();
+        p.sides[0].send(p.now, conn, MessageFrame { front, ..message(1) });
+        p.send(0, 2);
+        p.settle();
+        assert_eq!(p.seen[1].tids, arrived);
+    }
 }
