@@ -4,14 +4,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use messages::{ObjectRecoveryInfo, PullOp};
+use messages::{ObjectRecoveryInfo, PullOp, PushOp};
 use os::{ObjectRead, TxOp};
 use types::{GHObject, HObject, IntervalSet, OsdId, SnapSet};
 
 use crate::copy::PgCopy;
-use crate::env::Env;
+use crate::env::{Env, PgConfig};
 use crate::object::SS_ATTR;
 use crate::old_copy::is_old_copy;
+use crate::ops::snapset_bytes;
 use crate::primary::Primary;
 use crate::snap_subsets::{Subsets, clone_subsets, head_subsets, shared_with_head};
 
@@ -54,13 +55,26 @@ pub(crate) fn provides_all(sent: &ObjectRecoveryInfo, asked: &ObjectRecoveryInfo
 
 /// What is sent with a piece. Of a clone's family, the receiver needs only the clone's snapshots. Ceph sends the whole
 /// snapset with every clone, which takes time in proportion to the square of their number.
-pub(crate) fn for_receiver(info: &ObjectRecoveryInfo) -> ObjectRecoveryInfo {
+///
+/// A head's first piece has the snapset among its attributes as well, and no message could carry a large one twice.
+pub(crate) fn for_receiver(cfg: &PgConfig, info: &ObjectRecoveryInfo) -> ObjectRecoveryInfo {
     if !info.soid.is_snap() {
-        return info.clone();
+        let ss = if cfg.is_small_snapset(snapset_bytes(&info.ss)) { info.ss.clone() } else { Arc::default() };
+        return ObjectRecoveryInfo { ss, ..info.clone() };
     }
     let own = info.ss.clone_snaps.get(&info.soid.snap).map(|snaps| (info.soid.snap, snaps.clone()));
     let ss = SnapSet { seq: info.ss.seq, clone_snaps: own.into_iter().collect(), ..SnapSet::default() };
     ObjectRecoveryInfo { ss: ss.into(), ..info.clone() }
+}
+
+/// Restores the snapset of a head's first piece, if [`for_receiver`] has left it out.
+pub(crate) fn restore_snapset(push: &mut PushOp) {
+    if *push.recovery_info.ss == SnapSet::default()
+        && push.soid.is_head()
+        && let Some(Ok(set)) = push.attrset.get(SS_ATTR.as_bytes()).cloned().map(denc::from_bytes)
+    {
+        push.recovery_info.ss = set;
+    }
 }
 
 impl PgCopy {

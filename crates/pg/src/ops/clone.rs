@@ -6,6 +6,7 @@
 //!
 //! Ceph: `PrimaryLogPG::find_object_context`, `make_writeable`, `_rollback_to`.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use types::{
 
 use super::access::Access;
 use super::exec::{Exec, OI_NAME, SS_NAME, Step, Stop};
+use super::limits::OVERLAP_RANGES_KEPT;
 use super::precheck::context_of;
 use super::{Blocked, OpEnv};
 use crate::injected_bugs::{self, Bug};
@@ -201,11 +203,20 @@ impl Exec<'_, '_> {
         let Some((_, newest)) = self.snapset.clone_overlap.last_key_value() else { return };
         let mut unshared = std::mem::take(&mut self.modified);
         unshared.intersection_of(newest);
+        if unshared.is_empty() {
+            return;
+        }
+        let overlaps = &mut Arc::make_mut(&mut self.snapset).clone_overlap;
+        let older: usize = overlaps.values().rev().skip(1).map(|overlap| overlap.num_intervals()).sum();
+        let Some(mut newest) = overlaps.last_entry() else { return };
+        let newest = Arc::make_mut(newest.get_mut());
+        newest.subtract(&unshared);
         self.stats.num_bytes += unshared.size().cast_signed();
-        if !unshared.is_empty()
-            && let Some(mut newest) = Arc::make_mut(&mut self.snapset).clone_overlap.last_entry()
-        {
-            Arc::make_mut(newest.get_mut()).subtract(&unshared);
+        // Unlike in Ceph, a snapset stays small. It is always safe to say that less is shared than really is.
+        if older + newest.num_intervals() > self.env.cfg.overlap_ranges_max {
+            let kept = largest_ranges(newest, OVERLAP_RANGES_KEPT);
+            self.stats.num_bytes += (newest.size() - kept.size()).cast_signed();
+            *newest = kept;
         }
     }
 
@@ -282,6 +293,12 @@ impl Exec<'_, '_> {
         oi.flags = oi.flags & !COPIED | from.flags & COPIED;
         (oi.data_digest, oi.omap_digest) = (from.data_digest, from.omap_digest);
     }
+}
+
+fn largest_ranges(set: &IntervalSet, count: usize) -> IntervalSet {
+    let mut ranges: Vec<(u64, u64)> = set.iter().collect();
+    ranges.sort_by_key(|(_, len)| Reverse(*len));
+    ranges.into_iter().take(count).collect()
 }
 
 /// Operations that must come before all others in the transaction.

@@ -1,5 +1,6 @@
 //! Limits that Ceph does not have. Without them, a short request could take all memory of an OSD, or leave something that no
-//! message between OSDs can carry. The receiver would refuse such a message each time it is sent.
+//! message between OSDs can carry. The receiver would refuse such a message each time it is sent. The sizes of messages here are
+//! those that the first release accepts; OSDs now accept four times as much from each other.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,30 @@ use bytes::Bytes;
 use denc::ByteStr;
 use os::TxOp;
 use sorted::SortedMap;
+use types::SnapId;
 use types::errno::{EFBIG, EMSGSIZE};
 
 use super::exec::{Exec, Step, Stop};
+use super::snapset_splices::snapset_bytes;
+use crate::env::PgConfig;
+use crate::object::SS_ATTR;
 
 /// What the ops of a request may read and write in all. A message has at most 512 MiB of data.
 pub const REQUEST_BYTES_MAX: u64 = 480 << 20;
 /// An object's attributes and omap header together, and each value in its omap. Recovery sends them in the front of one
 /// message, which has at most 128 MiB.
 pub const ATTRS_BYTES_MAX: u64 = 100 << 20;
+/// The data of a push, which is in that front too.
+pub const RECOVERY_CHUNK_MAX: u64 = 8 << 20;
+/// The ranges in all overlaps of an object's clones, which take 16 bytes each in its snapset.
+pub const OVERLAP_RANGES_MAX: usize = 1 << 18;
+/// Past that, an overlap keeps only its largest ranges. Recovery uses none that has many more.
+pub(super) const OVERLAP_RANGES_KEPT: usize = 8;
+/// The watchers of an object. A push has them twice.
+pub(super) const WATCHERS_MAX: usize = 1 << 15;
+/// A snapset may take this fraction of the limit for attributes besides it. A message has room for that twice, and for the
+/// overlaps' growth.
+const SMALL_SNAPSET_DIVISOR: u64 = 16;
 /// An omap key. Recovery repeats it in the front of a message, to say how far it is.
 pub const OMAP_KEY_MAX: usize = 1 << 20;
 /// The results that the log keeps of a write, unless `osd_max_write_op_reply_len` is more than a quarter of this. Peering
@@ -44,6 +60,13 @@ pub(crate) fn written_bytes(op: &TxOp) -> u64 {
         _ => 0,
     };
     OP_BYTES + stored
+}
+
+impl PgConfig {
+    /// Whether a snapset of this size fits into a message twice, whatever other attributes its object has.
+    pub(crate) fn is_small_snapset(&self, bytes: usize) -> bool {
+        bytes as u64 <= self.attrs_bytes_max / SMALL_SNAPSET_DIVISOR
+    }
 }
 
 impl Exec<'_, '_> {
@@ -82,14 +105,18 @@ impl Exec<'_, '_> {
         }
     }
 
-    /// Checks the size that attributes and omap header have after a vector that sets any.
+    /// Checks the size that attributes and omap header have after a vector that sets any, or adds a clone to a large snapset.
     pub fn check_attrs_bytes(&self) -> Step {
-        if !self.txn.ops.iter().any(|op| matches!(op, TxOp::SetAttrs { .. } | TxOp::OmapSetHeader { .. })) {
+        let new_snaps = self.snapc.snaps.iter().take_while(|snap| **snap > self.snapset.seq);
+        let growth = if self.needs_clone() { new_snaps.count() * size_of::<SnapId>() } else { 0 };
+        let has_large_snapset = growth > 0 && !self.env.cfg.is_small_snapset(snapset_bytes(&self.snapset) + growth);
+        let sets_any = self.txn.ops.iter().any(|op| matches!(op, TxOp::SetAttrs { .. } | TxOp::OmapSetHeader { .. }));
+        if !sets_any && !has_large_snapset {
             return Ok(());
         }
         let (mut attrs, mut header) = (BTreeMap::new(), 0);
+        let (store, coll) = (self.env.store, self.coll());
         if self.before.exists {
-            let (store, coll) = (self.env.store, self.coll());
             attrs.extend(store.attrs(coll, &self.goid).map_err(|e| self.damaged(e))?.unwrap_or_default());
             header = store.omap_header(coll, &self.goid).map_err(|e| self.damaged(e))?.len();
         }
@@ -99,11 +126,19 @@ impl Exec<'_, '_> {
                 TxOp::RmAttr { name, .. } => _ = attrs.remove(name),
                 TxOp::OmapSetHeader { header: set, .. } => header = set.len(),
                 TxOp::OmapClear { .. } => header = 0,
-                TxOp::Remove { .. } => (attrs, header) = (BTreeMap::new(), 0),
+                // A rollback.
+                TxOp::Clone { oid, .. } => {
+                    attrs.extend(store.attrs(coll, oid).map_err(|e| self.damaged(e))?.unwrap_or_default());
+                    header = store.omap_header(coll, oid).map_err(|e| self.damaged(e))?.len();
+                }
+                TxOp::Remove { .. } => {
+                    attrs.retain(|name, _| name == SS_ATTR);
+                    header = 0;
+                }
                 _ => (),
             }
         }
-        let bytes = pairs_bytes(&attrs) + header as u64;
+        let bytes = pairs_bytes(&attrs) + (header + growth) as u64;
         if bytes <= self.env.cfg.attrs_bytes_max { Ok(()) } else { Err(EFBIG.into()) }
     }
 }

@@ -98,6 +98,11 @@ fn agree_but_for_newest_overlap(old: &SnapSet, new: &SnapSet) -> bool {
         && clone_overlap.values().take(older).eq(new.clone_overlap.values().take(older))
 }
 
+/// The length of a snapset's encoding.
+pub(crate) fn snapset_bytes(set: &SnapSet) -> usize {
+    layout(set).1
+}
+
 /// Where the newest overlap begins in the encoding, and the length of the encoding.
 fn layout(set: &SnapSet) -> (usize, usize) {
     let list = |snaps: &Vec<SnapId>| COUNT + NUMBER * snaps.len();

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use denc::{Decoder, Encoder, to_bytes};
 use os::{Transaction, TxOp};
 use sorted::SortedMap;
-use types::errno::{ENOENT, ENOTCONN, ETIMEDOUT};
+use types::errno::{EFBIG, ENOENT, ENOTCONN, ETIMEDOUT};
 use types::osd_op::watch_op;
 use types::{HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, WatchInfo, object_flag};
 
 use super::exec::{Exec, OI_NAME, Step};
+use super::limits::WATCHERS_MAX;
 use super::{OpEnv, WriteSet};
 use crate::object::{ObjectContext, ObjectState};
 use crate::watch::{Effect, Effects, Expired, SilenceUpdate, WatchKey};
@@ -76,6 +77,9 @@ impl Exec<'_, '_> {
         match what {
             watch_op::WATCH | watch_op::LEGACY_WATCH => {
                 if !known {
+                    if self.obs.oi.watchers.len() >= WATCHERS_MAX {
+                        return Err(EFBIG.into());
+                    }
                     self.obs.oi.watchers.insert(key, info.clone());
                     self.modify = true;
                 }

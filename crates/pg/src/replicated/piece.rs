@@ -251,7 +251,7 @@ impl PgCopy {
         let mut push = PushOp {
             soid: info.soid.clone(),
             version: info.version,
-            recovery_info: for_receiver(info),
+            recovery_info: for_receiver(env.cfg, info),
             before_progress: before.clone(),
             ..PushOp::default()
         };

@@ -243,8 +243,11 @@ impl Primary {
     }
 
     pub(super) fn next_pull(&self, pg: &PgCopy, env: &Env, soid: &HObject, t: &Transfer) -> MOSDPGPull {
-        let pull =
-            PullOp { soid: soid.clone(), recovery_info: for_receiver(&t.info), recovery_progress: t.progress.clone() };
+        let pull = PullOp {
+            soid: soid.clone(),
+            recovery_info: for_receiver(env.cfg, &t.info),
+            recovery_progress: t.progress.clone(),
+        };
         pg.pull_message(pull, self.piece_max_bytes(pg, env, soid))
     }
 }

@@ -11,6 +11,7 @@ use super::{Attempt, Step};
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::primary::Primary;
+use crate::snap_recovery::restore_snapset;
 
 /// The first pause before a request is repeated; it then doubles.
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
@@ -78,6 +79,7 @@ fn send_request(pg: &mut PgCopy, env: &mut Env, osd: OsdId, pull: PullOp) -> Opt
 impl Attempt {
     fn take_answer(&mut self, pg: &mut PgCopy, env: &mut Env, mut piece: PushOp) -> Step {
         self.repeat_at = None;
+        restore_snapset(&mut piece);
         let Some(info) = self.reader.take(&piece).then(|| self.reader.info()).flatten() else { return Step::Continue };
         // It stays in the temporary object, even if it is the last.
         piece.after_progress.data_complete = false;

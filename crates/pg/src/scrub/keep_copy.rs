@@ -60,6 +60,10 @@ impl Primary {
                 format!("the head of '{name}' has bad copies, too: run `ceph pg repair {pgid}` first"),
             ));
         }
+        // The overlaps of a chosen clone could not be cleared.
+        if self.scrub.repairs.is_unrecoverable(&head) && repairs.iter().all(|repair| repair.copies.soid.is_snap()) {
+            return Err((EBUSY, format!("the head of '{name}' cannot be read: run `ceph tell {pgid} salvage` first")));
+        }
         self.scrub.undecided.retain(|f| !is_chosen(f));
         let count = repairs.len();
         self.scrub.repairs.begin(true, count, 0);

@@ -174,12 +174,12 @@ impl Primary {
             // A flawed copy is better than none.
             let is_lost = !pg.is_flawed(env.store, soid);
             if is_lost && pg.missing.contains(soid) && pg.is_awaited(soid) && self.may_be_elsewhere(pg, version) {
-                self.scrub.repairs.take(soid);
+                self.scrub.repairs.abandon(soid);
                 return self.look_elsewhere(pg, env);
             }
             if is_lost && self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) {
                 // Another member needs the object for recovery, and nobody has it: it is unfound.
-                self.scrub.repairs.take(soid);
+                self.scrub.repairs.abandon(soid);
                 return;
             }
         } else {
@@ -201,7 +201,7 @@ impl Primary {
         let Some(version) = pg.missing.get(soid).map(|i| i.need) else { return false };
         let good: Vec<OsdId> = self.missing_loc.locations(soid).filter(|o| *o != pg.whoami).collect();
         let copies = BadCopies { soid: soid.clone(), bad: vec![pg.whoami], good, version, is_delete: false };
-        self.scrub.repairs.started(Repair::of_unreadable(copies, pg.info.last_update));
+        self.scrub.repairs.started_unplanned(Repair::of_unreadable(copies, pg.info.last_update));
         if stays {
             self.keep_until_replaced(pg, soid);
         }
@@ -255,7 +255,7 @@ impl Primary {
         let copies = BadCopies { soid: soid.clone(), bad, good: vec![pg.whoami], version, is_delete: false };
         // Those that lack it must not keep parts of an older copy either.
         self.mark_bad_copies(pg, &BadCopies { bad: [&copies.bad[..], &lacking].concat(), ..copies.clone() });
-        self.scrub.repairs.started(Repair::of_unreadable(copies, pg.info.last_update));
+        self.scrub.repairs.started_unplanned(Repair::of_unreadable(copies, pg.info.last_update));
         self.scrub.repairs.set_unrecoverable(soid, false);
         self.scrub.undecided.retain(|f| f.soid != *soid);
         pg.scrub_request = Some(Kind::REPAIR);
@@ -320,10 +320,10 @@ impl Primary {
 
 impl Scrub {
     /// Whether the repair of a clone on an OSD may use the data of another clone there. Otherwise, one bad block that many
-    /// clones share would leave each with a copy of all its data. The head says what they share, so it must be consistent.
+    /// clones share would leave each with a copy of all its data. The snapset says what they share, so it must be consistent.
     pub(crate) fn may_repair_from(&self, soid: &HObject, clone: &HObject, osd: OsdId) -> bool {
         let is_consistent =
-            |head| !self.bad_snapsets.contains(head) && self.results.as_ref().is_some_and(|r| r.clears(head));
+            |head| !self.bad_snapsets.contains(head) && self.results.as_ref().is_some_and(|r| r.clears_snapset(head));
         soid.is_snap() && self.repairs.may_share(soid, clone, osd) && is_consistent(&soid.head())
     }
 }

@@ -285,6 +285,14 @@ impl Repairs {
         self.in_progress.insert(repair.copies.soid.clone(), repair);
     }
 
+    /// The same for a repair that no scrub has asked for. The summary of a scrub's repairs includes those that end meanwhile.
+    pub fn started_unplanned(&mut self, repair: Repair) {
+        if let Some(p) = &mut self.progress {
+            p.total += 1;
+        }
+        self.started(repair);
+    }
+
     pub fn in_progress(&mut self, soid: &HObject) -> Option<&mut Repair> {
         self.in_progress.get_mut(soid)
     }
@@ -292,6 +300,12 @@ impl Repairs {
     /// A repair has ended.
     pub fn take(&mut self, soid: &HObject) -> Option<Repair> {
         self.in_progress.remove(soid)
+    }
+
+    /// A repair has ended because no member has the object. Recovery takes over.
+    pub fn abandon(&mut self, soid: &HObject) {
+        self.take(soid);
+        self.failed("no member has a readable copy", 1);
     }
 
     /// Bad copies have been replaced.
@@ -393,6 +407,17 @@ mod tests {
     fn repair(is_delete: bool, version: u64) -> Repair {
         let version = EVersion::new(1, version);
         Repair::of_unreadable(BadCopies { soid: soid(), bad: vec![1], good: vec![0, 2], version, is_delete }, SCRUBBED)
+    }
+
+    #[test]
+    fn a_repair_that_no_scrub_asked_for_does_not_hide_one_that_failed() {
+        let mut repairs = Repairs::default();
+        repairs.begin(true, 1, 0);
+        repairs.failed("no good copy", 1);
+        repairs.started_unplanned(repair(false, 4));
+        repairs.take(&soid());
+        repairs.repaired();
+        assert_eq!(repairs.finish().unwrap().message, "repaired 1 of 2 objects; 1 not repaired: no good copy");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The findings of the last scrub, for clients (`SCRUBLS`; Ceph: `Scrub::Store`). As in Ceph, they are discarded when the
 //! interval ends.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -9,8 +10,10 @@ use sorted::SortedMap;
 use types::errno::{EAGAIN, EINVAL, ENOENT};
 use types::{
     Epoch, HObject, InconsistentObject, InconsistentSnapset, SNAP_HEAD, ScrubLsArg, ScrubLsResult, ScrubObjectId,
+    object_error, shard_error,
 };
 
+use crate::object::SS_ATTR;
 use crate::snap_map::push_escaped;
 
 /// The most findings that are stored. Further ones are only counted and logged.
@@ -25,6 +28,8 @@ type Key = (String, Vec<u8>);
 pub struct Results {
     objects: List,
     snapsets: List,
+    /// The listed heads whose copies all have the same snapset, and nothing wrong but their data or omap.
+    heads_with_same_snapset: BTreeSet<Key>,
     /// The copies of clones differ that are not listed.
     pub omits_clones: bool,
 }
@@ -61,20 +66,31 @@ fn key(id: &ScrubObjectId) -> Key {
     (snap, key)
 }
 
+fn has_same_snapset(found: &InconsistentObject) -> bool {
+    let mut snapsets = found.shards.values().map(|shard| shard.attrs.get(SS_ATTR.as_bytes()));
+    found.errors & !object_error::DEEP == 0
+        && found.union_errors & !shard_error::DEEP == 0
+        && snapsets.next().flatten().is_some_and(|first| snapsets.all(|other| other == Some(first)))
+}
+
 impl Results {
     pub fn add_object(&mut self, found: &InconsistentObject) {
         self.objects.add(&found.object, found);
         self.omits_clones |= self.objects.is_truncated && found.object.snap != SNAP_HEAD;
+        if !self.objects.is_truncated && has_same_snapset(found) {
+            self.heads_with_same_snapset.insert(key(&found.object));
+        }
     }
 
     pub fn add_snapset(&mut self, found: &InconsistentSnapset) {
         self.snapsets.add(&found.object, found);
     }
 
-    /// Whether nothing is wrong with an object, or no longer.
-    pub fn clears(&self, soid: &HObject) -> bool {
-        let key = key(&soid.into());
-        [&self.objects, &self.snapsets].iter().all(|list| !list.is_truncated && !list.findings.contains_key(&key))
+    /// Whether nothing is wrong with a head's snapset, or no longer.
+    pub fn clears_snapset(&self, head: &HObject) -> bool {
+        let key = key(&head.into());
+        let clears = |list: &List| !list.is_truncated && !list.findings.contains_key(&key);
+        clears(&self.snapsets) && (clears(&self.objects) || self.heads_with_same_snapset.contains(&key))
     }
 
     /// The object has been repaired.
@@ -117,6 +133,8 @@ pub fn list(results: Option<&Results>, interval: Epoch, indata: Bytes) -> (i32, 
 
 #[cfg(test)]
 mod tests {
+    use types::{PgShard, ScrubShard};
+
     use super::*;
 
     #[test]
@@ -124,10 +142,31 @@ mod tests {
         let mut results = Results::default();
         let object = |n: usize| HObject { oid: n.to_string().into(), ..HObject::default() };
         for n in 0..20 {
-            assert_eq!(results.clears(&object(99)), n <= 16);
+            assert_eq!(results.clears_snapset(&object(99)), n <= 16);
             let (object, snapset) = ((&object(n)).into(), vec![0; 1 << 20].into());
             results.add_snapset(&InconsistentSnapset { object, snapset, ..InconsistentSnapset::default() });
         }
         assert_eq!(results.snapsets.findings.len(), 16);
+    }
+
+    #[test]
+    fn bad_data_casts_no_doubt_on_a_snapset_that_all_copies_have() {
+        let head = HObject { oid: "a".into(), snap: SNAP_HEAD, ..HObject::default() };
+        let clears = |union_errors, snapsets: [&'static str; 2]| {
+            let shard =
+                |set: &'static str| ScrubShard { attrs: [(SS_ATTR.into(), set.into())].into(), ..Default::default() };
+            let shards = (0..).map(PgShard::from).zip(snapsets.map(shard)).collect();
+            let mut results = Results::default();
+            results.add_object(&InconsistentObject {
+                object: (&head).into(),
+                shards,
+                union_errors,
+                ..Default::default()
+            });
+            results.clears_snapset(&head)
+        };
+        assert!(clears(shard_error::READ_ERROR, ["same", "same"]));
+        assert!(!clears(shard_error::READ_ERROR, ["one", "other"]));
+        assert!(!clears(shard_error::SNAPSET_CORRUPTED, ["same", "same"]));
     }
 }

@@ -15,6 +15,7 @@ use types::{EVersion, GHObject, HObject, ScrubMap, ScrubObject, crc32c};
 
 use super::member_read::MemberRead;
 use crate::env::{Env, PgOutput};
+use crate::ops::limits::pairs_bytes;
 use crate::prefetch::Prefetch;
 
 /// The result of a read that the PG requested.
@@ -32,6 +33,8 @@ const READ_MIN: u64 = 1 << 20;
 const LIST_MAX: usize = 64;
 /// Objects whose attributes are read in one step.
 const STEP_MAX: usize = 32;
+/// The attributes in a map may take this many times the limit for one object. A message between OSDs has at most 2 GiB.
+const ATTRS_FACTOR: u64 = 10;
 
 #[derive(Debug)]
 struct Reading {
@@ -62,7 +65,9 @@ pub(crate) struct Scan {
     last_member: Option<MemberRead>,
     omap: VecDeque<OmapWalk>,
     map: ScrubMap,
-    /// The objects could not be listed completely, so the map cannot show which are missing.
+    /// The size of the attributes in it.
+    attrs_bytes: u64,
+    /// The map lacks some objects, so it cannot show which are missing.
     failed: bool,
     prefetch: Prefetch,
 }
@@ -80,6 +85,7 @@ impl Scan {
             last_member: None,
             omap: VecDeque::new(),
             map: ScrubMap { valid_through: at, ..ScrubMap::default() },
+            attrs_bytes: 0,
             failed: false,
             prefetch: Prefetch::default(),
         }
@@ -90,7 +96,7 @@ impl Scan {
         self.cursor.is_none() && self.listed.is_empty() && !is_reading && self.omap.is_empty()
     }
 
-    /// `None` if the objects could not be listed.
+    /// `None` if the objects could not be listed, or their attributes are too large.
     pub fn into_map(self) -> Option<ScrubMap> {
         (!self.failed).then_some(self.map)
     }
@@ -164,6 +170,11 @@ impl Scan {
         });
         match found {
             Ok(Some((size, attrs))) => {
+                self.attrs_bytes += pairs_bytes(&attrs);
+                if self.attrs_bytes > ATTRS_FACTOR * env.cfg.attrs_bytes_max {
+                    self.give_up_at(env, soid);
+                    return None;
+                }
                 self.map.objects.insert(soid.clone(), ScrubObject { size, attrs, ..ScrubObject::default() });
                 Some(size)
             }
@@ -175,6 +186,17 @@ impl Scan {
                 None
             }
         }
+    }
+
+    fn give_up_at(&mut self, env: &mut Env, soid: &HObject) {
+        (self.failed, self.cursor) = (true, None);
+        self.listed.clear();
+        let text = format!(
+            "{} scrub cannot compare the objects up to {soid}, because their attributes are too large together: lower \
+             osd_scrub_chunk_min and osd_scrub_chunk_max, or remove snapshots",
+            self.coll
+        );
+        env.cluster_log(Level::Error, text);
     }
 
     /// Requests the next part of an object's data, or starts with its omap after the last one.

@@ -264,6 +264,8 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             op(c, primary, name, write_at(i * os::BLOCK + 1, "x"));
         }),
         ["spliced"] => return Some(std::mem::take(&mut c.spliced).to_string()),
+        // Every snapset with a clone is then too large to be sent twice.
+        ["small_attrs"] => c.cfg.attrs_bytes_max = 1000,
         ["clones_described"] => return Some(c.most_clones_described.to_string()),
         ["snapq"] => return Some(c.snap_queue()),
         ["family", name, "on", osd] => return Some(c.family(num(osd), name)),
@@ -505,6 +507,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["end_hanging_read", osd] => c.end_hanging_read(num(osd)),
         ["make_unreadable", osd, name] => c.make_unreadable(num(osd), name),
         ["make_unreadable", osd, name, "clones"] => c.make_unreadable_if(num(osd), name, types::HObject::is_snap),
+        ["make_unreadable", osd, name, "head"] => c.make_unreadable_if(num(osd), name, types::HObject::is_head),
         ["make_unreadable", osd, name, "attrs"] => c.make_attrs_unreadable(num(osd), name),
         ["bad_block", osd, name, off] => c.damage_block(num(osd), name, num(off) as u64),
         // Changes the data without a read error.

@@ -412,6 +412,9 @@ fn roll_back_blocks(seed: u64) {
     let osds = 3 + rng.below(3);
     let mut c = Cluster::new(osds as i32, 3, 1);
     c.cfg.recovery_max_chunk = [3000, 1 << 20][rng.below(2)];
+    if seed.is_multiple_of(4) {
+        (c.cfg.overlap_ranges_max, c.cfg.attrs_bytes_max) = (6, 4000);
+    }
     if rng.below(4) == 0 {
         shorten_logs(&mut c);
     }

@@ -37,6 +37,13 @@ fn a_short_request_cannot_take_any_amount_of_memory() {
 }
 
 #[test]
+fn no_setting_makes_a_push_too_large_for_a_message() {
+    let mut config = Config::daemon();
+    config.set("osd_recovery_max_chunk", "1G", types::options::Source::Mon).expect("a size");
+    assert_eq!(PgConfig::new(&config, 1).recovery_max_chunk, 8 << 20);
+}
+
+#[test]
 fn attributes_and_omap_header_have_a_limit_together() {
     let mut r = Rig::new();
     r.cfg.attrs_bytes_max = 3000;

@@ -1,6 +1,6 @@
 //! Snapshots: clones, reads at one, rolling back, whiteouts.
 
-use types::errno::{EINVAL, ENOENT, EOLDSNAPC};
+use types::errno::{EFBIG, EINVAL, ENOENT, EOLDSNAPC};
 use types::{LogOp, SNAP_DIR, osd_flag};
 
 use super::*;
@@ -390,4 +390,42 @@ fn splices_keep_the_stored_snapset_right_after_any_writes() {
         let (off, len) = (n * n * 7919 % 1000, 1 + n as usize * 31 % 7);
         assert!(!r.stores_whole_snapset(vec![write(off, &"letters"[..len])]), "write {n}");
     }
+}
+
+#[test]
+fn overlaps_with_too_many_ranges_lose_the_smallest_which_then_count_as_used() {
+    let mut r = Rig::with_many_clones();
+    let ranges = |r: &Rig| r.snapset("o").clone_overlap.values().map(|o| o.num_intervals()).collect::<Vec<_>>();
+    r.cfg.overlap_ranges_max = 67;
+    let writes = (1..=7).map(|n| write(600 + 10 * n, "c")).collect();
+    assert_eq!((r.run("o", writes), &ranges(&r)[18..]), (0, &[3, 10][..]));
+    assert_eq!((r.run("o", vec![write(200, "d")]), &ranges(&r)[18..]), (0, &[3, 8][..]));
+    assert_eq!(r.snapset("o").clone_overlap[&20].size(), 1000 - 10 - 3 * 9, "the smallest ones are left out");
+    assert_eq!(r.sums(), r.counted());
+    r.snaps(21, &(1..=21).rev().collect::<Vec<_>>());
+    assert_eq!(r.roll_back("o", 1), 0);
+    assert_eq!((r.data("o")[200], ranges(&r)[20]), (0, 8));
+    assert_eq!(r.sums(), r.counted());
+}
+
+#[test]
+fn attributes_that_a_rollback_restores_count_towards_the_limit() {
+    let mut r = Rig::new();
+    r.cfg.attrs_bytes_max = 3000;
+    let set = |name| xattr(op::SETXATTR, name, &[7; 2000]);
+    assert_eq!(r.run("o", vec![set("a")]), 0);
+    r.snaps(1, &[1]);
+    assert_eq!(r.run("o", vec![xattr(op::RMXATTR, "a", b"")]), 0);
+    assert_eq!(r.run("o", vec![OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 1 }, ""), set("b")]), -EFBIG);
+    assert_eq!(r.roll_back("o", 1), 0);
+}
+
+#[test]
+fn a_snapset_that_recovery_could_not_send_gets_no_further_clone() {
+    let mut r = Rig::with_many_clones();
+    r.cfg.attrs_bytes_max = 4000;
+    r.snaps(400, &(1..=400).rev().collect::<Vec<_>>());
+    assert_eq!([write(0, "a"), plain(op::DELETE)].map(|op| r.run("o", vec![op])), [-EFBIG; 2]);
+    r.snaps(400, &(1..=30).rev().collect::<Vec<_>>());
+    assert_eq!(r.run("o", vec![write(0, "a")]), 0, "most of the snapshots have been removed");
 }

@@ -1,7 +1,7 @@
 //! Watches and notifies.
 
 use messages::{Body, MWatchNotify, watch_event};
-use types::errno::{ENOENT, ENOTCONN, ETIMEDOUT};
+use types::errno::{EFBIG, ENOENT, ENOTCONN, ETIMEDOUT};
 use types::osd_op::watch_op;
 
 use super::*;
@@ -272,4 +272,13 @@ fn unwatching_and_deleting_end_watches() {
     let sent = r.take_sent();
     assert_eq!((sent.len(), sent[0].1.opcode, sent[0].1.cookie), (1, watch_event::DISCONNECT, 2));
     assert_eq!(r.watches.next_deadline(), None);
+}
+
+#[test]
+fn an_object_has_no_more_watchers_than_recovery_can_send() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("x")]), 0);
+    let watches = |count: usize| (0..count as u64).map(|cookie| watch(cookie, watch_op::WATCH)).collect();
+    assert_eq!(r.run("o", watches(crate::ops::limits::WATCHERS_MAX + 1)), -EFBIG);
+    assert_eq!(r.run("o", watches(100)), 0);
 }

@@ -345,6 +345,10 @@ impl Cluster {
             Body::MOSDPGPull(m) => m.pulls.iter().map(|pull| &pull.recovery_info).collect(),
             _ => Vec::new(),
         };
+        for info in &infos {
+            let bytes = denc::to_bytes(&info.ss, types::features::ALL).len() as u64;
+            assert!(info.soid.is_snap() || bytes <= self.cfg.attrs_bytes_max / 16, "a large snapset is sent twice");
+        }
         for info in infos.into_iter().filter(|info| info.soid.is_snap()) {
             self.most_clones_described = self.most_clones_described.max(info.ss.clone_snaps.len());
         }
