@@ -28,6 +28,11 @@ impl MOSDMap {
         self.maps.keys().next().into_iter().chain(self.incremental_maps.keys().next()).min().copied()
     }
 
+    /// The size of its maps and incrementals.
+    pub fn bytes(&self) -> u64 {
+        self.maps.values().chain(self.incremental_maps.values()).map(|map| map.len() as u64).sum()
+    }
+
     pub fn last(&self) -> Option<Epoch> {
         self.maps.keys().next_back().into_iter().chain(self.incremental_maps.keys().next_back()).max().copied()
     }

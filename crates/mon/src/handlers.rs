@@ -143,9 +143,15 @@ impl Mon {
         let mut reply = self.map_message();
         let wanted = |first: u32, last: u32| (first > 0 && first <= last).then_some(first..=last).into_iter().flatten();
         for epoch in wanted(m.full_first, m.full_last).take(max) {
+            if self.is_full_of_maps(&reply) {
+                break;
+            }
             self.full(cx, epoch).map(|bytes| reply.maps.insert(epoch, bytes));
         }
         for epoch in wanted(m.inc_first, m.inc_last).take(max.saturating_sub(reply.maps.len())) {
+            if self.is_full_of_maps(&reply) {
+                break;
+            }
             self.inc(cx, epoch).map(|bytes| reply.incremental_maps.insert(epoch, bytes));
         }
         self.reply_message(cx, false, conn, tid, reply);

@@ -140,14 +140,23 @@ impl Mon {
         while next <= newest {
             let last = newest.min(next + MAPS_MAX - 1);
             let m = self.maps_between(cx, next, last);
+            next = m.last().unwrap_or(last) + 1;
             cx.send(conn, m);
-            next = last + 1;
         }
     }
 
-    pub(crate) fn maps_between(&self, cx: &mut Cx, first: Epoch, last: Epoch) -> MOSDMap {
+    /// Whether a message is too large for another map. Receivers have limits: 16 MiB in the kernel.
+    pub(crate) fn is_full_of_maps(&self, m: &MOSDMap) -> bool {
+        m.bytes() >= self.config.u64("osd_map_message_max_bytes").max(1)
+    }
+
+    /// These epochs, or as many of them as fit.
+    fn maps_between(&self, cx: &mut Cx, first: Epoch, last: Epoch) -> MOSDMap {
         let mut m = self.map_message();
         for epoch in first..=last {
+            if self.is_full_of_maps(&m) {
+                break;
+            }
             // The oldest epoch has no predecessor that an increment could be applied to.
             let inc = if epoch > self.state.first_map { self.inc(cx, epoch) } else { None };
             match inc {

@@ -21,6 +21,8 @@ const CACHE_MAX: usize = 64;
 const RECENT_MAX: usize = 16;
 /// The most incrementals in one message (Ceph: `osd_map_share_max_epochs`).
 const SHARE_MAX: u32 = 40;
+/// The same for their size. The kernel accepts no message of more than 16 MiB.
+const SHARE_BYTES_MAX: u64 = 10 << 20;
 
 /// Why a map that was received or stored cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -259,35 +261,36 @@ impl Maps {
     }
 
     /// The message for a peer that has epoch `since`: the incrementals that it lacks, or the newest full map if they
-    /// are too many or no longer stored. `oldest` is the oldest map that the monitors have.
+    /// are too many, too large or no longer stored. `oldest` is the oldest map that the monitors have.
     ///
     /// # Errors
     /// If the store cannot be read.
     pub fn share(&self, store: &dyn ObjectRead, since: Epoch, oldest: Epoch) -> Result<MOSDMap, MapError> {
-        let mut m = MOSDMap {
+        let empty = || MOSDMap {
             fsid: self.superblock.cluster_fsid,
             oldest_map: oldest,
             newest_map: self.superblock.newest_map,
             ..MOSDMap::default()
         };
+        let full = |epoch| self.full(store, epoch)?.ok_or_else(|| MapError::Missing(format!("osdmap.{epoch}")));
         let newest = self.epoch();
-        let from = since + 1;
         // The full map is sent alone, because the kernel's client ignores incrementals in the same message. An OSD
         // requests the epochs in between from the monitors.
+        let only_newest = || Ok(MOSDMap { maps: [(newest, full(newest)?)].into(), ..empty() });
+        let from = since + 1;
         if since == 0 || from < self.superblock.oldest_map || newest - since > SHARE_MAX {
-            let full = self.full(store, newest)?.ok_or_else(|| MapError::Missing(format!("osdmap.{newest}")))?;
-            m.maps.insert(newest, full);
-            return Ok(m);
+            return only_newest();
         }
+        let mut m = empty();
         for epoch in from..=newest {
             // The full map also stands in for an incremental that cannot be read.
             match self.incremental(store, epoch).unwrap_or(None) {
                 Some(inc) => m.incremental_maps.insert(epoch, inc),
-                None => match self.full(store, epoch)? {
-                    Some(full) => m.maps.insert(epoch, full),
-                    None => return Err(MapError::Missing(format!("osdmap.{epoch}"))),
-                },
+                None => m.maps.insert(epoch, full(epoch)?),
             };
+            if m.bytes() > SHARE_BYTES_MAX {
+                return only_newest();
+            }
         }
         Ok(m)
     }
@@ -384,6 +387,20 @@ mod tests {
         assert_eq!(Maps::load_for_export(&store, uuid).unwrap().unwrap().superblock, maps.superblock);
         assert!(Maps::load_for_export(&store, Uuid([3; 16])).is_err());
         assert!(Maps::load(&store).is_err());
+    }
+
+    #[test]
+    fn the_newest_map_is_shared_in_place_of_large_incrementals() {
+        let mut maps = Maps::mkfs(0, Uuid::default(), Uuid::default()).0;
+        let inc = |epoch| {
+            let mut inc = Incremental::new(Uuid::default(), epoch);
+            inc.cluster_snapshot = "x".repeat(4 << 20);
+            (epoch, to_bytes(&inc, features::ALL))
+        };
+        maps.add(&MOSDMap { incremental_maps: (1..=4).map(inc).collect(), ..MOSDMap::default() }, false).unwrap();
+        let [near, far] = [2, 1].map(|since| maps.share(&MemStore::default(), since, 1).unwrap());
+        assert!(near.maps.is_empty() && near.incremental_maps.keys().eq([&3, &4]));
+        assert!(far.maps.keys().eq([&4]) && far.incremental_maps.is_empty());
     }
 
     #[test]

@@ -244,7 +244,7 @@ fn lengthen(plan: &mut Plan, rng: &mut Rng) {
     // Things that take a real cluster hours happen within one run, and work is done in many small steps.
     let groups: [&[(&str, &str)]; 5] = [
         &[("mon_min_osdmap_epochs", "3"), ("paxos_service_trim_min", "1"), ("osd_beacon_report_interval", "3")],
-        &[("osd_map_message_max", "2")],
+        &[("osd_map_message_max", "2"), ("osd_map_message_max_bytes", "1000")],
         &[("osd_backfill_scan_min", "1"), ("osd_backfill_scan_max", "2")],
         &[("osd_target_transaction_size", "2"), ("osd_delete_sleep", "0.5")],
         &[("osd_min_pg_log_entries", "3"), ("osd_max_pg_log_entries", "6"), ("osd_pg_log_trim_min", "1")],

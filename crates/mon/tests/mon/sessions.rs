@@ -1,7 +1,7 @@
 //! Clients come in, learn the maps, and hear of changes.
 
 use bytes::Bytes;
-use messages::{Body, MMonGetMap, MMonGetVersion, MMonSubscribe, MPing, SubscribeItem};
+use messages::{Body, MMonGetMap, MMonGetOSDMap, MMonGetVersion, MMonSubscribe, MPing, SubscribeItem};
 use node::{AuthReply, ConnId, Endpoint, Input};
 use types::MonMap;
 
@@ -71,6 +71,23 @@ fn a_onetime_subscription_ends_and_an_old_start_gets_every_increment() {
     assert_eq!(m.incremental_maps.keys().copied().collect::<Vec<_>>(), [2, 3, 4]);
     c.ok(r#"{"prefix":"osd pool create","pool":"d"}"#);
     assert_eq!(c.received(conn), vec![]);
+}
+
+#[test]
+fn large_maps_are_sent_in_several_messages() {
+    let mut c = Cluster::new();
+    c.ok(r#"{"prefix":"config set","who":"mon","name":"osd_map_message_max_bytes","value":"1"}"#);
+    for name in ["a", "b", "c"] {
+        c.ok(&format!(r#"{{"prefix":"osd pool create","pool":"{name}"}}"#));
+    }
+    let conn = c.client();
+    c.send(conn, subscribe(&[("osdmap", 2, SubscribeItem::ONETIME)]));
+    c.send(conn, MMonGetOSDMap { full_first: 1, full_last: 2, inc_first: 3, inc_last: 4, ..Default::default() });
+    let epochs = |body: Body| match body {
+        Body::MOSDMap(m) => (m.first().unwrap(), m.last().unwrap()),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(c.received(conn).into_iter().map(epochs).collect::<Vec<_>>(), [(2, 2), (3, 3), (4, 4), (1, 1)]);
 }
 
 #[test]
