@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use cli::dir::{ClusterDir, Daemon};
-use store::{Contents, DevicePaths, Store};
+use store::{Contents, DevicePaths, Role, Store};
 use types::Uuid;
 
 /// Creates an OSD's store.
@@ -49,6 +49,9 @@ pub fn grow(dir: &Path) -> Result<i32> {
     }
     let size = Store::grow(dir, 0).with_context(|| format!("cannot enlarge the store in {}", dir.display()))?;
     cli::say!("{} has {size} bytes", dir.display());
+    if let Some(db) = store::identify(&dir.join(Role::Db.link())) {
+        cli::say!("{} has {} bytes; metadata that has spilled over stays on the main device", Role::Db.link(), db.size);
+    }
     Ok(0)
 }
 

@@ -397,7 +397,8 @@ impl Committer {
     /// See [`crate::kv::KvBase::tidy`].
     fn tidy(&self) -> Result<bool, String> {
         let base = self.shared.read_state().layers.base.clone();
-        let tidied = base.tidy(self.shared.shortage()).map_err(|e| self.fail("metadata cannot be merged", e))?;
+        let gain_min = self.shared.shortage().or_else(|| self.shared.spillover());
+        let tidied = base.tidy(gain_min).map_err(|e| self.fail("metadata cannot be merged", e))?;
         if tidied {
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
         }
@@ -407,9 +408,11 @@ impl Committer {
     /// Removed metadata frees no space before its checkpoint, and no write may be admitted that would lead to one.
     /// `next_txn` is the number that the next transaction had a moment ago.
     fn freeze_if_nearly_full(&self, next_txn: u64) {
-        if self.shared.shortage().is_some() {
+        let is_nearly_full = self.shared.shortage().is_some();
+        if is_nearly_full || self.shared.spillover().is_some() {
             let mut state = self.shared.write_state();
-            if state.next_txn == next_txn || state.layers.active.drops(Table::Omap).next().is_some() {
+            let is_idle = state.next_txn == next_txn;
+            if is_idle && is_nearly_full || state.layers.active.drops(Table::Omap).next().is_some() {
                 state.freeze();
             }
         }

@@ -114,7 +114,7 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     /// Applies all changes and the mark atomically and durably.
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError>;
     /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. `gain_min`:
-    /// the disk is nearly full, and so many bytes would help. Returns whether it took one; then [`Self::refresh`] must follow.
+    /// space is short, and so many bytes would help. Returns whether it took one; then [`Self::refresh`] must follow.
     fn tidy(&self, _gain_min: Option<u64>) -> Result<bool, KvError> {
         Ok(false)
     }

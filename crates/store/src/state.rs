@@ -369,6 +369,11 @@ impl Shared {
         (available < total / 8).then_some(gain_min)
     }
 
+    /// The same if metadata has overflowed its device. That may last for good, so only a large gain is worth a merge of all of it.
+    pub fn spillover(&self) -> Option<u64> {
+        (self.devices.layout.faster_devices().spilled > 0).then(|| self.devices.kv.len() / 4)
+    }
+
     /// Whether commits or checkpoints wait until somebody else frees space on the file system.
     pub fn waits_for_space(&self) -> bool {
         self.devices.volume.is_full()

@@ -1,4 +1,5 @@
-//! Gives back the space of removed rows when the disk is nearly full, or was when an omap was dropped.
+//! Gives back the space of removed rows when the disk is nearly full, or was when an omap was dropped, and when the
+//! metadata has overflowed its own device.
 //!
 //! Otherwise merges advance only with checkpoints, and a full disk takes no writes that would lead to one. Space is free for
 //! data only once the device is cut, so what is left after the merges moves to its beginning.

@@ -428,6 +428,31 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
 }
 
 #[test]
+fn metadata_returns_to_its_own_device_when_most_of_it_has_been_removed() {
+    let (disk, mut rng) = (Place::Separate.disk(), Rng(5));
+    let store = open(&disk).unwrap();
+    store.submit(0, &first_txn()).unwrap();
+    let change = |op| {
+        store.submit(1, &Transaction { ops: vec![op] }).unwrap();
+        store.commit_step().unwrap();
+    };
+    let mut filled = 1;
+    while store.faster_devices().spilled < 4 * MIB {
+        let value = (0..100_000).map(|_| rng.next() as u8).collect::<Bytes>();
+        change(TxOp::OmapSet { coll: Coll::Meta, oid: object(filled), keys: [("key".into(), value)].into() });
+        filled += 1;
+    }
+    let space = store.statfs();
+    assert!(space.available > space.total / 4, "it is not nearly full: {space:?}");
+    (2..filled).for_each(|n| change(TxOp::Remove { coll: Coll::Meta, oid: object(n) }));
+    store.commit_step().unwrap();
+    assert_eq!(store.faster_devices().spilled, 0);
+    assert_eq!(store.omap_range(Coll::Meta, &object(1), None, 9).unwrap().0.len(), 1);
+    store.close().unwrap();
+    assert_eq!(findings(&disk), []);
+}
+
+#[test]
 fn a_link_to_a_device_may_be_relative_and_is_never_replaced_by_one_to_itself() {
     let lab = Lab::new("links");
     let link = lab.store("osd.1").join("block");
