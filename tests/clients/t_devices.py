@@ -223,6 +223,7 @@ def stores_that_are_read_only_can_be_checked_and_exported(t):
                     assert done.rc == 0, done
                 assert os.path.getsize(exported) > MIB
             assert 'is read-only' in c.store('wipe', block, '--yes', rc=1).errors
+            one_line(c.start('osd.0', rc=1), 'blockdev --setrw ' + block)
             os.symlink(block, os.path.join(c.osd(0), 'block.db'))
             repair = c.store('repair', '--dir', c.osd(0), rc=1)
             assert 'wipe' not in repair.text + repair.errors, repair

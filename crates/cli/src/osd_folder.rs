@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use store::{KvError, OpenError, Role, Superblock, SuperblockError, WalError};
+use store::{DeviceError, KvError, OpenError, Role, Superblock, SuperblockError, WalError};
 use types::{Uuid, error_chain};
 
 use crate::dir::{ClusterDir, Daemon};
@@ -123,6 +123,9 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         OpenError::Kv(e @ KvError::Full(_)) => full(e),
         OpenError::Superblock(SuperblockError::InUse) => {
             format!("{at} is in use: {daemon} is already running, or another program has its store open")
+        }
+        OpenError::Device(e @ DeviceError::ReadOnly(device)) => {
+            format!("{at}: {e}; if nobody has set that on purpose, check `dmesg`, and run `blockdev --setrw {device}`")
         }
         OpenError::Superblock(SuperblockError::Device(_)) | OpenError::Device(_) => {
             format!("{at}: {}{}", error_chain(error), replace_disk(dir, daemon))
