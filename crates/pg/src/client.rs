@@ -190,6 +190,10 @@ impl ops::Availability for Unreadable<'_> {
         self.missing.first_from(from).cloned()
     }
 
+    fn is_deleted(&self, soid: &HObject) -> bool {
+        self.missing.get(soid).is_some_and(|item| item.is_delete)
+    }
+
     fn loss(&self, soid: &HObject) -> ops::Loss {
         let Some(log) = self.log else { return ops::Loss::None };
         // Only clones that their head's snapset has are looked for.

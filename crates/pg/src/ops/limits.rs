@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::TxOp;
+use os::{ReadError, TxOp};
 use sorted::SortedMap;
 use types::SnapId;
 use types::errno::{EFBIG, EMSGSIZE};
 
+use super::Blocked;
 use super::exec::{Exec, Step, Stop};
 use super::snapset_splices::snapset_bytes;
 use crate::env::PgConfig;
@@ -110,8 +111,9 @@ impl Exec<'_, '_> {
         let new_snaps = self.snapc.snaps.iter().take_while(|snap| **snap > self.snapset.seq);
         let growth = if self.needs_clone() { new_snaps.count() * size_of::<SnapId>() } else { 0 };
         let has_large_snapset = growth > 0 && !self.env.cfg.is_small_snapset(snapset_bytes(&self.snapset) + growth);
-        let sets_any = self.txn.ops.iter().any(|op| matches!(op, TxOp::SetAttrs { .. } | TxOp::OmapSetHeader { .. }));
-        if !sets_any && !has_large_snapset {
+        let sets_any =
+            |op: &TxOp| matches!(op, TxOp::SetAttrs { .. } | TxOp::OmapSetHeader { .. } | TxOp::Clone { .. });
+        if !has_large_snapset && !self.txn.ops.iter().any(sets_any) {
             return Ok(());
         }
         let (mut attrs, mut header) = (BTreeMap::new(), 0);
@@ -128,8 +130,10 @@ impl Exec<'_, '_> {
                 TxOp::OmapClear { .. } => header = 0,
                 // A rollback.
                 TxOp::Clone { oid, .. } => {
-                    attrs.extend(store.attrs(coll, oid).map_err(|e| self.damaged(e))?.unwrap_or_default());
-                    header = store.omap_header(coll, oid).map_err(|e| self.damaged(e))?.len();
+                    let damaged =
+                        |e: ReadError| Stop::Blocked(Blocked::Damaged { soid: oid.hobj.clone(), why: e.to_string() });
+                    attrs.extend(store.attrs(coll, oid).map_err(damaged)?.unwrap_or_default());
+                    header = store.omap_header(coll, oid).map_err(damaged)?.len();
                 }
                 TxOp::Remove { .. } => {
                     attrs.retain(|name, _| name == SS_ATTR);

@@ -172,7 +172,7 @@ impl Listing<'_, '_> {
     fn shows(&self, o: &HObject) -> Result<bool, Failure> {
         let wanted = &self.msg.hobj.nspace;
         let in_nspace = o.nspace == *wanted || !self.names_only && wanted.as_bytes() == ALL_NSPACES;
-        if !o.is_head() || !in_nspace || o.nspace.as_bytes() == HIT_SET_NSPACE {
+        if !o.is_head() || !in_nspace || o.nspace.as_bytes() == HIT_SET_NSPACE || self.env.availability.is_deleted(o) {
             return Ok(false);
         }
         match &self.filter {

@@ -109,6 +109,10 @@ pub trait Availability {
     fn is_degraded(&self, soid: &HObject) -> bool;
     /// The first missing object at or after `from`. Listings include missing objects.
     fn first_missing(&self, from: &HObject) -> Option<HObject>;
+    /// Whether it has been deleted, and recovery has yet to remove it here.
+    fn is_deleted(&self, _soid: &HObject) -> bool {
+        false
+    }
     /// Whether an object that is not in the store has been lost.
     fn loss(&self, _soid: &HObject) -> Loss {
         Loss::None

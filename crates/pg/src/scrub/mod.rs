@@ -346,7 +346,13 @@ impl Primary {
                 }
             }
             Progress::Interrupted => self.postpone_scrub(pg, env),
-            Progress::Failed => self.abort_scrub(pg, env),
+            Progress::Failed => {
+                self.abort_scrub(pg, env);
+                // It is still due, and would most likely fail again.
+                if pg.scrub_request.is_none() {
+                    self.retry_scrub(pg, env, 3000.0, 4200.0);
+                }
+            }
         }
     }
 

@@ -174,12 +174,12 @@ impl Primary {
             // A flawed copy is better than none.
             let is_lost = !pg.is_flawed(env.store, soid);
             if is_lost && pg.missing.contains(soid) && pg.is_awaited(soid) && self.may_be_elsewhere(pg, version) {
-                self.scrub.repairs.abandon(soid);
+                self.scrub.repairs.abandon(soid, env.now.mono);
                 return self.look_elsewhere(pg, env);
             }
             if is_lost && self.replicas_lacking(pg, soid).iter().any(|o| !bad.contains(o)) {
                 // Another member needs the object for recovery, and nobody has it: it is unfound.
-                self.scrub.repairs.abandon(soid);
+                self.scrub.repairs.abandon(soid, env.now.mono);
                 return;
             }
         } else {

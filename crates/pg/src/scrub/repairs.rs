@@ -303,9 +303,10 @@ impl Repairs {
     }
 
     /// A repair has ended because no member has the object. Recovery takes over.
-    pub fn abandon(&mut self, soid: &HObject) {
+    pub fn abandon(&mut self, soid: &HObject, now: Duration) {
         self.take(soid);
         self.failed("no member has a readable copy", 1);
+        self.start_at(now);
     }
 
     /// Bad copies have been replaced.
@@ -418,6 +419,16 @@ mod tests {
         repairs.take(&soid());
         repairs.repaired();
         assert_eq!(repairs.finish().unwrap().message, "repaired 1 of 2 objects; 1 not repaired: no good copy");
+    }
+
+    #[test]
+    fn the_repairs_go_on_when_one_is_left_to_recovery() {
+        let mut repairs = Repairs::default();
+        repairs.begin(true, 1, 0);
+        repairs.started(repair(false, 4));
+        repairs.abandon(&soid(), Duration::ZERO);
+        assert!(repairs.take_due(Duration::ZERO));
+        assert!(repairs.finish().is_some_and(|summary| !summary.is_complete));
     }
 
     #[test]

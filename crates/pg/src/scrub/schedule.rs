@@ -163,7 +163,7 @@ impl Primary {
         self.scrub.next_check = Some(env.now.mono + delay + REQUEST_CHECK_INTERVAL);
     }
 
-    /// No slot was free: tries again after a random time between `min` and `max` seconds.
+    /// Tries again after a random time between `min` and `max` seconds.
     pub(super) fn retry_scrub(&mut self, pg: &PgCopy, env: &Env, min: f64, max: f64) {
         let seed = [pg.id.pgid.pool.cast_unsigned(), pg.id.pgid.seed.into(), env.now.mono.as_millis() as u64];
         let delay = min + (max - min) * random(&seed);

@@ -417,6 +417,9 @@ fn attributes_that_a_rollback_restores_count_towards_the_limit() {
     r.snaps(1, &[1]);
     assert_eq!(r.run("o", vec![xattr(op::RMXATTR, "a", b"")]), 0);
     assert_eq!(r.run("o", vec![OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 1 }, ""), set("b")]), -EFBIG);
+    r.cfg.attrs_bytes_max = 2000;
+    assert_eq!(r.roll_back("o", 1), -EFBIG);
+    r.cfg.attrs_bytes_max = 3000;
     assert_eq!(r.roll_back("o", 1), 0);
 }
 
