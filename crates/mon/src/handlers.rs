@@ -142,17 +142,15 @@ impl Mon {
         let max = self.config.u64("osd_map_message_max") as usize;
         let mut reply = self.map_message();
         let wanted = |first: u32, last: u32| (first > 0 && first <= last).then_some(first..=last).into_iter().flatten();
-        for epoch in wanted(m.full_first, m.full_last).take(max) {
-            if self.is_full_of_maps(&reply) {
+        let fulls = wanted(m.full_first, m.full_last).take(max).map(|epoch| (epoch, true));
+        let incs = wanted(m.inc_first, m.inc_last).take(max).map(|epoch| (epoch, false));
+        for (epoch, is_full) in fulls.chain(incs) {
+            let Some(map) = (if is_full { self.full(cx, epoch) } else { self.inc(cx, epoch) }) else { continue };
+            if reply.maps.len() + reply.incremental_maps.len() >= max || !self.fits_into(&reply, &map) {
                 break;
             }
-            self.full(cx, epoch).map(|bytes| reply.maps.insert(epoch, bytes));
-        }
-        for epoch in wanted(m.inc_first, m.inc_last).take(max.saturating_sub(reply.maps.len())) {
-            if self.is_full_of_maps(&reply) {
-                break;
-            }
-            self.inc(cx, epoch).map(|bytes| reply.incremental_maps.insert(epoch, bytes));
+            let maps = if is_full { &mut reply.maps } else { &mut reply.incremental_maps };
+            maps.insert(epoch, map);
         }
         self.reply_message(cx, false, conn, tid, reply);
     }

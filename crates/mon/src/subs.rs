@@ -145,24 +145,24 @@ impl Mon {
         }
     }
 
-    /// Whether a message is too large for another map. Receivers have limits: 16 MiB in the kernel.
-    pub(crate) fn is_full_of_maps(&self, m: &MOSDMap) -> bool {
-        m.bytes() >= self.config.u64("osd_map_message_max_bytes").max(1)
+    /// Whether a map may be added to a message. Receivers have limits: 16 MiB in the kernel.
+    pub(crate) fn fits_into(&self, m: &MOSDMap, map: &Bytes) -> bool {
+        m.last().is_none() || m.bytes() + map.len() as u64 <= self.config.u64("osd_map_message_max_bytes")
     }
 
     /// These epochs, or as many of them as fit.
     fn maps_between(&self, cx: &mut Cx, first: Epoch, last: Epoch) -> MOSDMap {
         let mut m = self.map_message();
         for epoch in first..=last {
-            if self.is_full_of_maps(&m) {
-                break;
-            }
             // The oldest epoch has no predecessor that an increment could be applied to.
             let inc = if epoch > self.state.first_map { self.inc(cx, epoch) } else { None };
-            match inc {
-                Some(inc) => drop(m.incremental_maps.insert(epoch, inc)),
-                None => drop(self.full(cx, epoch).map(|full| m.maps.insert(epoch, full))),
+            let is_full = inc.is_none();
+            let Some(map) = inc.or_else(|| self.full(cx, epoch)) else { continue };
+            if !self.fits_into(&m, &map) {
+                break;
             }
+            let maps = if is_full { &mut m.maps } else { &mut m.incremental_maps };
+            maps.insert(epoch, map);
         }
         m
     }
