@@ -412,7 +412,9 @@ impl Committer {
         if is_nearly_full || self.shared.spillover().is_some() {
             let mut state = self.shared.write_state();
             let is_idle = state.next_txn == next_txn;
-            if is_idle && is_nearly_full || state.layers.active.drops(Table::Omap).next().is_some() {
+            let has_drops = state.layers.active.drops(Table::Omap).next().is_some();
+            // A spillover may last for good, so it must not cost a busy store more checkpoints.
+            if is_idle && has_drops || is_nearly_full && (is_idle || has_drops) {
                 state.freeze();
             }
         }

@@ -23,7 +23,7 @@ impl Writer {
     /// is still without most of it.
     pub(super) fn tidy(&mut self, cache: &BlockCache, gain_min: Option<u64>) -> Result<bool, KvError> {
         let dropped = (!self.durable.dropped.is_empty()).then_some(0);
-        let Some(gain_min) = gain_min.or(self.tidying).or(dropped) else { return Ok(false) };
+        let Some(gain_min) = [gain_min, self.tidying, dropped].into_iter().flatten().min() else { return Ok(false) };
         self.reclaim(cache).map_err(unwritable)?;
         let has_stepped = self.tidy_step(gain_min.max(STEP_BYTES as u64))?;
         self.tidying = has_stepped.then_some(gain_min);
