@@ -29,6 +29,7 @@ use crate::ops::{self, Access, Blocked, Copied, Executed, OpEnv, Prefetched, Wri
 use crate::perf_groups::Answered;
 use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};
+use crate::recovery::Recovery;
 use crate::replica_read::may_read_anywhere;
 use crate::scrub::Scrub;
 use crate::session::Session;
@@ -175,6 +176,8 @@ struct Unreadable<'a> {
     /// `None` if no other copy could have what is gone here.
     log: Option<&'a PgLog>,
     scrub: Option<&'a Scrub>,
+    /// What it has just done may not be in the store yet.
+    recovery: Option<&'a Recovery>,
 }
 
 impl ops::Availability for Unreadable<'_> {
@@ -187,11 +190,12 @@ impl ops::Availability for Unreadable<'_> {
     }
 
     fn first_missing(&self, from: &HObject) -> Option<HObject> {
-        self.missing.first_from(from).cloned()
+        let landing = self.recovery.and_then(|recovery| recovery.first_landing(from));
+        self.missing.first_from(from).into_iter().chain(landing).min().cloned()
     }
 
     fn is_deleted(&self, soid: &HObject) -> bool {
-        self.missing.get(soid).is_some_and(|item| item.is_delete)
+        self.missing.get(soid).is_some_and(|item| item.is_delete) || self.recovery.is_some_and(|r| r.is_deleting(soid))
     }
 
     fn loss(&self, soid: &HObject) -> ops::Loss {
@@ -767,6 +771,7 @@ impl PgCopy {
                 loc: primary.map(|p| &p.missing_loc),
                 log: has_peers.then_some(&self.log),
                 scrub: primary.map(|p| &p.scrub),
+                recovery: primary.map(|p| &p.recovery),
             },
             removed_snaps: self.map.removed_snaps_queue.get(&self.id.pgid.pool),
             purged_snaps: &self.recently_purged,

@@ -86,6 +86,11 @@ impl Recovery {
         matches!(self.objects.get(soid), Some(Work::Landing | Work::Delete(_)))
     }
 
+    /// The first object at or after `from` that was fetched, and may not be in the store yet.
+    pub fn first_landing(&self, from: &HObject) -> Option<&HObject> {
+        self.objects.range(from..).find(|(_, work)| matches!(work, Work::Landing)).map(|(soid, _)| soid)
+    }
+
     /// A member of a head's family for which [`Self::is_settling`] holds.
     pub fn settling_in_family(&self, head: &HObject) -> Option<&HObject> {
         let family = self.objects.range(head.with_snap(0)..=head.clone());

@@ -133,9 +133,10 @@ impl Cluster {
     /// The names in a listing of the PG, sorted.
     pub fn names(&mut self) -> String {
         let args = OpArgs::Pgls { count: 100, start_epoch: 0 };
-        self.send_op(self.leader(), "", vec![OsdOp::new(op::PGLS, args, denc::to_bytes(&HObject::min(), 0))]);
+        let tid = self.send_op(self.leader(), "", vec![OsdOp::new(op::PGLS, args, denc::to_bytes(&HObject::min(), 0))]);
         self.settle();
-        let Some(Body::MOSDOpReply(r)) = self.replies.pop().map(|m| m.body) else { return "no answer".into() };
+        let reply = self.replies.iter().rposition(|m| m.tid == tid).map(|at| self.replies.remove(at).body);
+        let Some(Body::MOSDOpReply(r)) = reply else { return "no answer".into() };
         let (_, mut entries): ((u8, HObject), Vec<(String, String)>) =
             denc::from_bytes(r.ops[0].outdata.to_bytes()).expect("a page");
         entries.sort();
