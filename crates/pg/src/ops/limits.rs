@@ -1,6 +1,6 @@
 //! Limits that Ceph does not have. Without them, a short request could take all memory of an OSD, or leave something that no
 //! message between OSDs can carry. The receiver would refuse such a message each time it is sent. The sizes of messages here are
-//! those that the first release accepts; OSDs now accept four times as much from each other.
+//! those that OSDs of every version accept.
 
 use std::collections::BTreeMap;
 
