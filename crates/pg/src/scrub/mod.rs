@@ -47,6 +47,7 @@ mod verdict;
 mod writes;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use messages::{MOSDRepScrubMap, MOSDScrubReserve};
@@ -74,6 +75,11 @@ use repairs::Repairs;
 use replica::send_reserve;
 use run::{Progress, Run, View};
 use snapsets::CorrectedSnapset;
+
+/// After how many seconds a scheduled scrub is tried again if this OSD has no slot, if a member has none, and if it failed.
+const RETRY_WITHOUT_SLOT: Range<f64> = 1.0..5.0;
+const RETRY_AFTER_REJECTION: Range<f64> = 3.0..10.0;
+const RETRY_AFTER_FAILURE: Range<f64> = 3000.0..4200.0;
 
 /// The kind of a scrub, and its origin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -350,7 +356,7 @@ impl Primary {
                 self.abort_scrub(pg, env);
                 // It is still due, and would most likely fail again.
                 if pg.scrub_request.is_none() {
-                    self.retry_scrub(pg, env, 3000.0, 4200.0);
+                    self.retry_scrub(pg, env, RETRY_AFTER_FAILURE);
                 }
             }
         }
@@ -359,7 +365,7 @@ impl Primary {
     /// A scheduled scrub first needs a slot of each member.
     fn reserve_scrub(&mut self, pg: &mut PgCopy, env: &mut Env, kind: Kind) {
         if !env.scrubs.take_local(pg.id) {
-            return self.retry_scrub(pg, env, 1.0, 5.0);
+            return self.retry_scrub(pg, env, RETRY_WITHOUT_SLOT);
         }
         self.scrub.run = Some(Run::reserve(pg, env, kind));
         self.slot_granted(pg, env, pg.whoami);
@@ -374,7 +380,7 @@ impl Primary {
             MOSDScrubReserve::GRANT => self.slot_granted(pg, env, from),
             MOSDScrubReserve::REJECT if self.scrub.run.as_ref().is_some_and(Run::is_reserving) => {
                 self.abort_scrub(pg, env);
-                self.retry_scrub(pg, env, 3.0, 10.0);
+                self.retry_scrub(pg, env, RETRY_AFTER_REJECTION);
             }
             _ => (),
         }

@@ -9,6 +9,7 @@
 //!
 //! A scheduled scrub that is late takes more time from clients, so that a cluster that is always busy catches up.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use messages::MOSDScrub2;
@@ -163,10 +164,10 @@ impl Primary {
         self.scrub.next_check = Some(env.now.mono + delay + REQUEST_CHECK_INTERVAL);
     }
 
-    /// Tries again after a random time between `min` and `max` seconds.
-    pub(super) fn retry_scrub(&mut self, pg: &PgCopy, env: &Env, min: f64, max: f64) {
+    /// Tries again after a random number of seconds in this range.
+    pub(super) fn retry_scrub(&mut self, pg: &PgCopy, env: &Env, secs: Range<f64>) {
         let seed = [pg.id.pgid.pool.cast_unsigned(), pg.id.pgid.seed.into(), env.now.mono.as_millis() as u64];
-        let delay = min + (max - min) * random(&seed);
+        let delay = secs.start + (secs.end - secs.start) * random(&seed);
         self.scrub.next_check = Some(env.now.mono + Duration::from_secs_f64(delay));
     }
 }
