@@ -67,6 +67,11 @@ fn fsck(dir: &Path) -> Result<i32> {
     }
     if findings.iter().any(|f| f.1 == store::Remedy::InUse) {
         cli::say!("stop the OSD first; to check one that is running, use `ceph pg deep-scrub PG`");
+    } else if findings.iter().any(|f| f.1 == store::Remedy::CorrectDevices) {
+        cli::say!(
+            "nothing was checked, and the data may well be intact: correct this (see `ls -l {}`), and try again",
+            dir.display()
+        );
     } else if findings.is_empty() {
         cli::say!("{}: no problems found", dir.display());
     } else {

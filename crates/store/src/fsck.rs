@@ -20,7 +20,7 @@ use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, parse_chunk_key};
 use crate::overlay::Layers;
 use crate::owners::{GROUP, Owners, parse_group_key, place};
 use crate::patch::base_key;
-use crate::raw;
+use crate::raw::{self, Contents, DeviceError};
 use crate::read::{WRONG_CRC, decode_row, verify};
 use crate::recover::{claim_blocks, open_existing, recover};
 use crate::redb_base::without_panic;
@@ -56,6 +56,8 @@ pub enum Remedy {
     OwnObject,
     /// The store is in use, and was not checked.
     InUse,
+    /// A device or file is missing, or is not the store's, so that nothing was checked.
+    CorrectDevices,
     /// Nothing in the store tells what was there.
     None,
 }
@@ -78,7 +80,19 @@ pub fn fsck(dir: &Path) -> Vec<Finding> {
     match open() {
         Ok((superblock, _lock, devices)) => fsck_files(&devices, &superblock),
         Err(e @ OpenError::Superblock(SuperblockError::InUse)) => vec![Finding(e.to_string(), Remedy::InUse)],
+        Err(e) if is_wrong_device(&e) => vec![Finding(types::error_chain(&e), Remedy::CorrectDevices)],
         Err(e) => vec![finding(&e)],
+    }
+}
+
+/// Whether the error is about a device or file that no repair may touch.
+fn is_wrong_device(e: &OpenError) -> bool {
+    match e {
+        OpenError::Device(e) | OpenError::Superblock(SuperblockError::Device(e)) => !matches!(
+            e,
+            DeviceError::OtherContents { contents: Contents::OverwrittenStore(_) | Contents::DamagedStore(_), .. }
+        ),
+        _ => matches!(e, OpenError::ForeignData(_)),
     }
 }
 
