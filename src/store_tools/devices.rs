@@ -50,7 +50,11 @@ pub fn grow(dir: &Path) -> Result<i32> {
     let size = Store::grow(dir, 0).with_context(|| format!("cannot enlarge the store in {}", dir.display()))?;
     cli::say!("{} has {size} bytes", dir.display());
     if let Some(db) = store::identify(&dir.join(Role::Db.link())) {
-        cli::say!("{} has {} bytes; metadata that has spilled over stays on the main device", Role::Db.link(), db.size);
+        cli::say!(
+            "{} has {} bytes; metadata that has spilled over moves back while the OSD runs",
+            Role::Db.link(),
+            db.size
+        );
     }
     Ok(0)
 }

@@ -246,3 +246,35 @@ def metadata_that_overflows_its_device_raises_a_warning(t):
         assert bluefs['db_total_bytes'] == 64 * MIB and 0 < bluefs['slow_used_bytes'] < 100 * MIB, bluefs
         c.ceph('config', 'set', 'osd', 'bluestore_warn_on_bluefs_spillover', 'false')
         c.wait('the warning to end', lambda: 'BLUEFS_SPILLOVER' not in c.json('health')['checks'])
+
+
+@test
+def metadata_returns_to_an_enlarged_device_and_can_be_compacted(t):
+    with Disks() as disks, Lab(t.binary, ['--osds', '1', '--set=mon_allow_pool_size_one=true']) as c:
+        c.stop('osd.0')
+        os.rename(os.path.join(c.osd(0), 'store'), os.path.join(c.folder, 'old'))
+        db = disks.make('db', 64 * MIB)
+        c.store('mkfs', '--dir', c.osd(0), '--block', disks.make('block', 1024 * MIB), '--db', db)
+        c.start('osd.0')
+        c.pool('p', pgs=1, size=1, min_size=1)
+        value = os.urandom(4 * MIB)
+        for n in range(20):
+            c.rados('-p', 'p', 'setomapval', 'o%d' % n, 'key', data=value)
+
+        def bluefs():
+            return c.json('tell', 'osd.0', 'perf', 'dump')['bluefs']
+
+        c.wait('the metadata to spill over', lambda: bluefs()['slow_used_bytes'] > 0)
+        c.stop('osd.0')
+        disks.resize('db', db, 512 * MIB)
+        c.start('osd.0')
+        c.wait('the metadata to return', lambda: bluefs()['slow_used_bytes'] == 0)
+        used = bluefs()['db_used_bytes']
+        c.rados('-p', 'p', 'rm', *['o%d' % n for n in range(1, 11)])
+        assert c.json('tell', 'osd.0', 'compact')['elapsed_time'] > 0
+        assert bluefs()['db_used_bytes'] < used - 30 * MIB
+        c.rados('-p', 'p', 'getomapval', 'o19', 'key', disks.file('value'))
+        with open(disks.file('value'), 'rb') as f:
+            assert f.read() == value
+        c.stop('osd.0')
+        assert 'no problems found' in c.store('fsck', '--dir', c.osd(0)).text

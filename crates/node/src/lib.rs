@@ -247,6 +247,8 @@ pub enum Output {
     Compress(PoolCompression),
     /// How many bytes the store may use for caches.
     CacheBytes(usize),
+    /// Lets the store compact its metadata. [`ObjectRead::is_compacting`] tells when that is over.
+    Compact,
     /// Reads data; `ReadDone` follows. The result includes all transactions that were submitted before, and possibly
     /// later ones.
     Read {

@@ -239,6 +239,11 @@ pub trait ObjectRead {
     /// The space on the devices for metadata and log, if there are any.
     fn faster_devices(&self) -> FasterDevices;
 
+    /// Whether a compaction of the metadata was asked for and is not over.
+    fn is_compacting(&self) -> bool {
+        false
+    }
+
     fn compression_counts(&self) -> CompressionCounts {
         CompressionCounts::default()
     }

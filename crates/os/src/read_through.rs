@@ -145,6 +145,10 @@ impl<T: ReadThrough> ObjectRead for T {
         self.below().faster_devices()
     }
 
+    fn is_compacting(&self) -> bool {
+        self.below().is_compacting()
+    }
+
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace> {
         self.below().space_by_pool()
     }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use messages::{MCommand, MCommandReply, Message};
-use node::{ConnId, Level};
+use node::{ConnId, Level, Output};
 use pg::{Env, Lost, Pg, Refused};
 use types::command::{Args, Command, FLAG_NOFORWARD};
 use types::counters;
@@ -14,6 +14,7 @@ use types::options::commands as option_commands;
 use types::{HObject, PgId, SpgId};
 
 use crate::bench::Bench;
+use crate::compaction::Asker;
 use crate::context::Cx;
 use crate::{Osd, State, inspect};
 
@@ -134,7 +135,7 @@ static COMMANDS: &[Command] = &[
     read("objecter_requests", "show in-progress osd requests"),
     read("cache status", "Get OSD caches statistics"),
     write("cache drop", "drop the OSD's caches (it has none of data: the operating system caches that)"),
-    write("compact", "compact the store (it never needs it)"),
+    write("compact", "merge the store's metadata, which frees the space of removed objects and keys"),
     read("smart name=devid,type=CephString,req=false", "not supported: use smartctl"),
     read("dump_recovery_reservations", "show recovery reservations"),
     read("dump_osd_network name=value,type=CephInt,req=false", "Dump osd heartbeat network ping times"),
@@ -196,12 +197,15 @@ enum Reply {
     Status(String),
     /// The reply follows when the benchmark has finished.
     Bench(Box<Bench>),
+    /// The reply follows when the store is compacted.
+    Compaction,
 }
 
 /// A reply as the client gets it.
 enum Rendered {
     Now { status: String, data: String },
     AfterBench(Box<Bench>),
+    AfterCompaction(Format),
 }
 
 impl Osd {
@@ -223,24 +227,28 @@ impl Osd {
         let reply = match self.run_command(cx, &m.cmd) {
             Ok(Rendered::Now { status, data }) => MCommandReply { r: 0, rs: status, data: Bytes::from(data) },
             Ok(Rendered::AfterBench(bench)) => return self.start_bench(cx, conn, tid, *bench),
+            Ok(Rendered::AfterCompaction(format)) => {
+                return self.start_compaction(cx, Asker::Client { conn, tid }, format);
+            }
             Err((errno, why)) => MCommandReply { r: -errno, rs: why, data: Bytes::new() },
         };
         cx.send(conn, Message::new(reply).with_tid(tid));
     }
 
     /// The admin socket: the same commands, with errors as text.
-    pub(crate) fn admin(&mut self, cx: &mut Cx, command: &str) -> String {
+    pub(crate) fn admin(&mut self, cx: &mut Cx, id: u64, command: &str) {
         let text = if command.trim_start().starts_with('{') {
             command.to_owned()
         } else {
             Dump::obj().with("prefix", command.trim()).to_json()
         };
-        match self.run_command(cx, &[text]) {
+        let body = match self.run_command(cx, &[text]) {
             Ok(Rendered::Now { data, .. }) => data,
-            // The admin socket takes a reply only at once.
             Ok(Rendered::AfterBench(_)) => errno::admin_answer(EINVAL, "a benchmark is started with `ceph tell`"),
+            Ok(Rendered::AfterCompaction(format)) => return self.start_compaction(cx, Asker::AdminSocket(id), format),
             Err((errno, why)) => errno::admin_answer(errno, &why),
-        }
+        };
+        cx.out.push(Output::AdminReply { id, body });
     }
 
     fn run_command(&mut self, cx: &mut Cx, cmd: &[String]) -> Result<Rendered, (i32, String)> {
@@ -258,6 +266,7 @@ impl Osd {
         if !forms.clone().any(|form| form.is_ok()) {
             forms.collect::<Result<Vec<()>, _>>()?;
         }
+        let format = Format::parse(args.format()).unwrap_or(Format::JsonPretty);
         let (status, tree) = if option_commands::contains(prefix) {
             self.option_command(cx, prefix, &args)?
         } else {
@@ -265,10 +274,10 @@ impl Osd {
                 Reply::Text(data) => return Ok(Rendered::Now { status: String::new(), data }),
                 Reply::Status(status) => return Ok(Rendered::Now { status, data: String::new() }),
                 Reply::Bench(bench) => return Ok(Rendered::AfterBench(bench)),
+                Reply::Compaction => return Ok(Rendered::AfterCompaction(format)),
                 Reply::Tree(tree) => (String::new(), tree),
             }
         };
-        let format = Format::parse(args.format()).unwrap_or(Format::JsonPretty);
         Ok(Rendered::Now { status, data: tree.render(format, &types::command::xml_root(prefix)) })
     }
 
@@ -408,8 +417,7 @@ impl Osd {
                 "the operating system caches data, not the OSD; `echo 3 > /proc/sys/vm/drop_caches` empties it"
                     .to_owned(),
             ),
-            // The store reuses the space that checkpoints free, so there is nothing to do.
-            "compact" => Reply::Tree(Dump::obj().with("elapsed_time", 0.0)),
+            "compact" => Reply::Compaction,
             "smart" => return Err(not_supported("an OSD does not read SMART data; use `smartctl -a`")),
             "dump_ops_in_flight"
             | "ops"
@@ -476,9 +484,13 @@ mod tests {
     #[test]
     fn the_admin_socket_answers_in_cephs_words() {
         let (mut osd, store) = osd();
-        let mut ask = |command: &str| osd.admin(&mut Cx { now: at(1), store: &store, out: &mut Vec::new() }, command);
-        // Scripts let each OSD compact its store and drop its caches, and must not fail here.
-        assert_eq!(ask(r#"{"prefix":"compact","format":"json"}"#), r#"{"elapsed_time":0}"#);
+        let mut ask = |command: &str| {
+            let mut out = Vec::new();
+            osd.admin(&mut Cx { now: at(1), store: &store, out: &mut out }, 1, command);
+            let Some(Output::AdminReply { body, .. }) = out.pop() else { panic!("no reply to {command}") };
+            body
+        };
+        // Scripts let each OSD drop its caches, and must not fail here.
         assert_eq!(ask("cache drop"), "");
         assert_eq!(ask("perfcounters_dump"), ask("perf dump"));
         let refused = "ERROR: (2) No such file or directory\nerror getting 'x': (2) No such file or directory\n";

@@ -23,6 +23,7 @@ mod check;
 mod client_room;
 mod cluster_log;
 mod command;
+mod compaction;
 mod compression;
 mod context;
 mod copy_from;
@@ -128,6 +129,8 @@ enum Timer {
     Pg(SpgId),
     /// Recovery may continue.
     Recovery,
+    /// The store may have finished its compaction.
+    Compaction,
 }
 
 /// See the crate's documentation.
@@ -186,6 +189,8 @@ pub struct Osd {
     /// How the store was told to compress.
     compression: os::PoolCompression,
     bench: Option<bench::RunningBench>,
+    /// Commands that wait for the store's compaction.
+    compactions: Vec<compaction::Request>,
 
     // --- what PGs share
     slots: recovery::PgSlots,
@@ -242,6 +247,7 @@ impl Osd {
             disk_latency: disk_latency::DiskLatency::default(),
             compression: os::PoolCompression::new(),
             bench: None,
+            compactions: Vec::new(),
             slots: recovery::PgSlots::new(&cfg),
             recovery: recovery::RecoveryQueue::default(),
             scrubs: ScrubSlots::new(cfg.u64("osd_max_scrubs") as usize),
@@ -311,6 +317,7 @@ impl Osd {
                 Timer::Report => self.send_report(cx),
                 Timer::Pg(id) => self.with_pg(cx, id, |pg, env| pg.wake(env)),
                 Timer::Recovery => self.run_recovery(cx),
+                Timer::Compaction => self.reply_if_compacted(cx),
             }
         }
         if self.heartbeats.next_wakeup() <= cx.now.mono {
@@ -379,10 +386,7 @@ impl Node for Osd {
                     self.with_pg(cx, id, |pg, env| pg.read_done(env, token, result));
                 }
             }
-            Input::Admin { id, command } => {
-                let body = self.admin(cx, &command);
-                cx.out.push(Output::AdminReply { id, body });
-            }
+            Input::Admin { id, command } => self.admin(cx, id, &command),
             Input::Load(load) => self.scrubs.set_load(load),
             Input::Wake => self.wake(cx),
             Input::Continue => {

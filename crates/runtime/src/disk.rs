@@ -69,6 +69,9 @@ pub trait Disk {
     /// Sets the size of its caches.
     fn set_cache_bytes(&mut self, _bytes: usize) {}
 
+    /// Begins to compact its metadata.
+    fn compact(&mut self) {}
+
     /// Reads, including all submitted transactions.
     fn reader(&self) -> &dyn ObjectRead;
 
@@ -190,6 +193,10 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
 
     fn set_cache_bytes(&mut self, bytes: usize) {
         (**self).set_cache_bytes(bytes);
+    }
+
+    fn compact(&mut self) {
+        (**self).compact();
     }
 
     fn reader(&self) -> &dyn ObjectRead {

@@ -383,6 +383,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             }
             Effect::Compress(pools) => self.disk.set_compression(pools),
             Effect::CacheBytes(bytes) => self.disk.set_cache_bytes(bytes),
+            Effect::Compact => self.disk.compact(),
             Effect::Read { token, coll, oid, off, len, fresh } => {
                 self.read(ReadRequest { token: token.0, coll, oid, off, len }, fresh);
             }

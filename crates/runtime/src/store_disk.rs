@@ -81,6 +81,12 @@ impl Disk for StoreDisk {
         }
     }
 
+    fn compact(&mut self) {
+        if let Some(store) = &self.store {
+            store.compact();
+        }
+    }
+
     fn set_compression(&mut self, pools: PoolCompression) {
         if let Some(store) = &self.store {
             store.set_compression(pools);

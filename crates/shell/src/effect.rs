@@ -23,6 +23,8 @@ pub enum Effect {
     Compress(PoolCompression),
     /// See [`node::Output::CacheBytes`].
     CacheBytes(usize),
+    /// See [`node::Output::Compact`].
+    Compact,
     /// See [`node::Output::Read`]. Answer with [`node::Input::ReadDone`].
     Read {
         token: Token,

@@ -619,6 +619,7 @@ impl<N: Node> Shell<N> {
             Output::Submit { token, txn } => Effect::Submit { token, txn },
             Output::Compress(pools) => Effect::Compress(pools),
             Output::CacheBytes(bytes) => Effect::CacheBytes(bytes),
+            Output::Compact => Effect::Compact,
             Output::Read { token, coll, oid, off, len, fresh } => Effect::Read { token, coll, oid, off, len, fresh },
             Output::Prefetch { token, accesses } => {
                 Effect::Prefetch { id: PrefetchId(Requester::Node(token)), accesses }

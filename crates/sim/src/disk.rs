@@ -33,6 +33,8 @@ pub trait SimStore {
     fn submit(&mut self, token: Token, txn: Transaction);
     /// Sets how later data is compressed.
     fn set_compression(&mut self, _pools: PoolCompression) {}
+    /// Lets one of the next commits compact the metadata.
+    fn compact(&mut self) {}
     /// Whether any transaction is not yet durable.
     fn has_pending(&self) -> bool;
     /// Makes all submitted transactions durable; returns their tokens in order.
@@ -239,6 +241,10 @@ impl SimStore for StoreDisk {
         self.store().0.set_compression(pools);
     }
 
+    fn compact(&mut self) {
+        self.store().0.compact();
+    }
+
     fn reader(&self) -> &dyn ObjectRead {
         &self.store().1
     }
@@ -257,7 +263,7 @@ impl SimStore for StoreDisk {
     }
 
     fn has_pending(&self) -> bool {
-        self.pending > 0
+        self.pending > 0 || self.store().1.is_compacting()
     }
 
     fn commit(&mut self) -> Vec<Token> {

@@ -394,20 +394,36 @@ impl Committer {
         }
     }
 
-    /// See [`crate::kv::KvBase::tidy`].
+    /// See [`crate::Store::compact`].
+    pub fn request_compaction(&self) {
+        self.shared.write_state().freeze();
+        self.shared.compaction.request(self.next_txn());
+        self.notify_progress();
+    }
+
+    /// Takes a step of [`crate::kv::KvBase::tidy`], or else moves metadata back to its own device.
     fn tidy(&self) -> Result<bool, String> {
         let base = self.shared.read_state().layers.base.clone();
+        if self.shared.compaction.begins(|| self.oldest_frozen().map(|overlay| overlay.last_txn)) {
+            base.request_compaction();
+        }
         let gain_min = self.shared.shortage().or_else(|| self.shared.spillover());
         let tidied = base.tidy(gain_min).map_err(|e| self.fail("metadata cannot be merged", e))?;
         if tidied {
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
+            return Ok(true);
         }
-        Ok(tidied)
+        let layout = &self.shared.devices.layout;
+        let moved = layout.move_metadata_back().map_err(|e| self.fail("metadata cannot be moved to `block.db`", e))?;
+        if !moved {
+            self.shared.compaction.end();
+        }
+        Ok(moved)
     }
 
     /// Removed metadata frees no space before its checkpoint, and no write may be admitted that would lead to one.
     /// `next_txn` is the number that the next transaction had a moment ago.
-    fn freeze_if_nearly_full(&self, next_txn: u64) {
+    fn freeze_if_short_of_space(&self, next_txn: u64) {
         let is_nearly_full = self.shared.shortage().is_some();
         if is_nearly_full || self.shared.spillover().is_some() {
             let mut state = self.shared.write_state();
@@ -430,7 +446,7 @@ impl Committer {
     pub fn idle_step(&self) -> Result<(), String> {
         if locked(&self.queue).items.is_empty() && !self.failed() {
             self.shared.check_for_snapshots();
-            self.freeze_if_nearly_full(self.next_txn());
+            self.freeze_if_short_of_space(self.next_txn());
             while self.checkpoint()? || self.tidy()? {}
         }
         Ok(())
@@ -610,7 +626,7 @@ impl Committer {
             let next_txn = self.next_txn();
             self.wait_for_progress(seen);
             if self.progress_count() == seen {
-                self.freeze_if_nearly_full(next_txn);
+                self.freeze_if_short_of_space(next_txn);
             }
         }
     }

@@ -211,6 +211,11 @@ impl Layout {
         FasterDevices { db, wal: segments.wal_space(), spilled: db.map_or(0, |_| segments.allocated()) }
     }
 
+    /// See [`Segments::move_back`].
+    pub fn move_metadata_back(&self) -> io::Result<bool> {
+        if let Self::Raw(segments) = self { segments.move_back() } else { Ok(false) }
+    }
+
     /// Whether free space is so scattered that metadata may soon find none.
     pub fn is_fragmented(&self) -> bool {
         matches!(self, Self::Raw(segments) if segments.is_fragmented())

@@ -118,6 +118,8 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn tidy(&self, _gain_min: Option<u64>) -> Result<bool, KvError> {
         Ok(false)
     }
+    /// Lets [`Self::tidy`] merge all rows once, however little that frees.
+    fn request_compaction(&self) {}
     fn set_cache_bytes(&self, _bytes: usize) {}
     fn refresh(&self) -> Result<(), KvError>;
     fn mark(&self) -> Result<Mark, KvError>;

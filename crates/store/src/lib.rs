@@ -25,6 +25,7 @@ mod cache_credit;
 mod cache_guard;
 mod chunk_map;
 mod commit;
+mod compaction;
 mod compress;
 mod convert;
 mod cow;

@@ -93,6 +93,10 @@ impl ObjectRead for Reader {
         self.shared.devices.layout.faster_devices()
     }
 
+    fn is_compacting(&self) -> bool {
+        self.shared.compaction.is_pending()
+    }
+
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace> {
         self.shared.read_state().space.by_pool()
     }

@@ -13,6 +13,7 @@ use types::GHObject;
 use crate::alloc::Phys;
 use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
+use crate::compaction::Compaction;
 use crate::device::{Devices, Layout};
 use crate::holes::HolePuncher;
 use crate::key;
@@ -197,6 +198,7 @@ pub struct Shared {
     pub failed: OnceLock<String>,
     pub cache_credit: CacheCredit,
     pub coldness: Coldness,
+    pub compaction: Compaction,
     pub hole_puncher: HolePuncher,
     /// Bytes of free blocks that a snapshot or a copy shares; see [`crate::cow`].
     pub free_in_snapshots: AtomicU64,
@@ -223,6 +225,7 @@ impl Shared {
             failed: OnceLock::new(),
             cache_credit: CacheCredit::default(),
             coldness: Coldness::default(),
+            compaction: Compaction::default(),
             hole_puncher: HolePuncher::default(),
             free_in_snapshots: AtomicU64::new(0),
             large_writes: AtomicU32::new(0),

@@ -426,6 +426,12 @@ impl Store {
         self.reader.shared.set_cache_bytes(bytes);
     }
 
+    /// Begins to merge all metadata, which frees the space of removed and replaced rows. [`os::ObjectRead::is_compacting`]
+    /// tells when that is over.
+    pub fn compact(&self) {
+        self.committer.request_compaction();
+    }
+
     /// As [`Store::submit`], but the transaction is only committed after the next [`Store::release`], so that several
     /// transactions share a sync.
     ///

@@ -204,6 +204,10 @@ impl World {
             Effect::Compress(pools) => self.hosts[host].disk.set_compression(pools),
             // Simulated stores keep their tiny caches, so that rows are read again.
             Effect::CacheBytes(_) => {}
+            Effect::Compact => {
+                self.hosts[host].disk.compact();
+                self.plan_commit(host);
+            }
             Effect::Read { token, coll, oid, off, len, .. } => self.read(host, token, coll, oid, off, len),
             Effect::Prefetch { id, accesses } => {
                 self.hosts[host].disk.prefetch(&accesses);

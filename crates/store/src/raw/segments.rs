@@ -9,9 +9,11 @@
 //! - The length in the superblock is rounded up to a whole segment. What that adds may contain anything.
 //! - Blocks are only free again after a superblock without them is on the disk.
 
+mod move_back;
+
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use os::DeviceSpace;
@@ -45,6 +47,34 @@ impl Map {
         let clean_from = kv.len.next_multiple_of(kv.segment * BLOCK);
         Self { on_main: blocks_on_main(&kv.pieces), kv, dropped: Vec::new(), changed, clean_from }
     }
+
+    fn add(&mut self, pieces: Vec<Piece>) {
+        self.on_main += blocks_on_main(&pieces);
+        self.kv.pieces.extend(pieces);
+        self.kv.pieces.sort_unstable_by_key(|piece| piece.at);
+        join(&mut self.kv.pieces);
+        self.changed = true;
+    }
+
+    /// Gives up the blocks at these addresses. They are free after the next sync.
+    fn remove(&mut self, addresses: Range<u64>) {
+        for piece in std::mem::take(&mut self.kv.pieces) {
+            let end = piece.at + piece.blocks;
+            let [from, to] = [addresses.start, addresses.end].map(|at| at.clamp(piece.at, end));
+            let part = |from: u64, to: u64| {
+                (from < to).then(|| Piece {
+                    at: from,
+                    first: piece.first + from - piece.at,
+                    blocks: to - from,
+                    ..piece
+                })
+            };
+            self.kv.pieces.extend(part(piece.at, from).into_iter().chain(part(to, end)));
+            self.dropped.extend(part(from, to));
+        }
+        self.on_main = blocks_on_main(&self.kv.pieces);
+        self.changed = true;
+    }
 }
 
 fn blocks_on_main(pieces: &[Piece]) -> u64 {
@@ -63,8 +93,10 @@ pub struct Segments {
     segment: u64,
     /// The blocks of the main device that are always in use.
     fixed: Vec<Range<u64>>,
-    /// Held while segments get blocks.
-    growing: Mutex<()>,
+    /// Held while segments get blocks, are written, or move.
+    writing: Mutex<()>,
+    /// The address behind the last segment that could not be moved to `db`.
+    movable_from: AtomicU64,
     /// Held while the superblock is written. What is written last, except for the map.
     label: Mutex<Label>,
     /// Until the store is complete, no superblock is written.
@@ -119,7 +151,8 @@ impl Segments {
             db: db.map(|(device, _)| device),
             block,
             map: RwLock::new(Map::new(kv, !complete)),
-            growing: Mutex::default(),
+            writing: Mutex::default(),
+            movable_from: AtomicU64::new(0),
             is_crowded: label.is_crowded().into(),
             label: Mutex::new(label),
             complete: complete.into(),
@@ -269,46 +302,41 @@ impl Segments {
     }
 
     /// Finds blocks for a segment, in as few pieces as there are long enough free runs.
-    fn allocate(&self, at: u64) -> io::Result<Vec<Piece>> {
-        for on in [Role::Db, Role::Block] {
-            let Some(space) = self.space(on) else { continue };
-            if let Some(runs) = space.take(self.segment) {
-                let mut at = at;
-                let piece = |run: Range<u64>| {
-                    let piece = Piece { at, on, first: run.start, blocks: run.end - run.start };
-                    at += piece.blocks;
-                    piece
-                };
-                return Ok(runs.into_iter().map(piece).collect());
-            }
-        }
-        Err(no_space())
+    fn allocate_on(&self, on: Role, mut at: u64) -> Option<Vec<Piece>> {
+        let piece = |run: Range<u64>| {
+            let piece = Piece { at, on, first: run.start, blocks: run.end - run.start };
+            at += piece.blocks;
+            piece
+        };
+        Some(self.space(on)?.take(self.segment)?.into_iter().map(piece).collect())
     }
 
-    /// Ensures that all of `blocks` are on a device.
+    /// Ensures that all of `blocks` are on a device. `writing` must be locked.
     fn provide(&self, blocks: Range<u64>) -> io::Result<()> {
         for at in (blocks.start / self.segment * self.segment..blocks.end).step_by(self.segment as usize) {
-            let is_there = || find(&self.read_map().kv.pieces, at).is_some();
-            if is_there() {
+            if find(&self.read_map().kv.pieces, at).is_some() {
                 continue;
             }
-            let _growing = locked(&self.growing);
-            if is_there() {
-                continue;
-            }
-            let pieces = self.allocate(at)?;
+            let pieces = [Role::Db, Role::Block].into_iter().find_map(|on| self.allocate_on(on, at));
+            let pieces = pieces.ok_or_else(no_space)?;
             // Before the segment is in the map, so that a sync which records it has synced these zeros, too.
             for piece in &pieces {
                 fill_with_zeros(self.device(piece.on), piece.first * BLOCK, piece.blocks * BLOCK)?;
             }
-            let mut map = self.write_map();
-            map.on_main += blocks_on_main(&pieces);
-            map.kv.pieces.extend(pieces);
-            map.kv.pieces.sort_unstable_by_key(|piece| piece.at);
-            join(&mut map.kv.pieces);
-            map.changed = true;
+            self.write_map().add(pieces);
         }
         Ok(())
+    }
+
+    /// Reads, even beyond the length.
+    fn read_mapped(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.parts(off, buf.len(), |place, part| match place {
+            Some((device, at)) => device.read_at(at, &mut buf[part]),
+            None => {
+                buf[part].fill(0);
+                Ok(())
+            }
+        })
     }
 
     /// Fills what a greater length would reveal with zeros.
@@ -432,13 +460,7 @@ impl BlockDevice for Segments {
         if off + buf.len() as u64 > len {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("the metadata has only {len} bytes")));
         }
-        self.parts(off, buf.len(), |place, part| match place {
-            Some((device, at)) => device.read_at(at, &mut buf[part]),
-            None => {
-                buf[part].fill(0);
-                Ok(())
-            }
-        })
+        self.read_mapped(off, buf)
     }
 
     fn try_read_onto(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<bool> {
@@ -468,6 +490,7 @@ impl BlockDevice for Segments {
     }
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+        let _writing = locked(&self.writing);
         let end = off + data.len() as u64;
         self.provide(off / BLOCK..end.div_ceil(BLOCK))?;
         if end > self.len() {
@@ -531,20 +554,8 @@ impl BlockDevice for Segments {
         if len < map.kv.len {
             map.clean_from = len.next_multiple_of(self.segment * BLOCK);
         }
-        let end = len.div_ceil(BLOCK).next_multiple_of(self.segment);
-        let mut kept = Vec::new();
-        for piece in std::mem::take(&mut map.kv.pieces) {
-            let keep = end.saturating_sub(piece.at).min(piece.blocks);
-            if keep > 0 {
-                kept.push(Piece { blocks: keep, ..piece });
-            }
-            if keep < piece.blocks {
-                let Piece { at, on, first, blocks } = piece;
-                map.dropped.push(Piece { at: at + keep, on, first: first + keep, blocks: blocks - keep });
-            }
-        }
-        map.on_main = blocks_on_main(&kept);
-        (map.kv.len, map.kv.pieces, map.changed) = (len, kept, true);
+        map.remove(len.div_ceil(BLOCK).next_multiple_of(self.segment)..u64::MAX);
+        map.kv.len = len;
         Ok(())
     }
 }

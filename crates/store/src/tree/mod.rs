@@ -207,8 +207,17 @@ impl TreeBase {
         let visible = RwLock::new(Arc::new(View::of(durable.clone())));
         let (retired, free) = (Vec::new(), Vec::new());
         let storage = Arc::new(Storage::new(device, index_bytes_max(cache_bytes)));
-        let writer =
-            Writer { storage: storage.clone(), unsynced: 0, cells, durable, manifest, retired, free, tidying: None };
+        let writer = Writer {
+            storage: storage.clone(),
+            unsynced: 0,
+            cells,
+            durable,
+            manifest,
+            retired,
+            free,
+            tidying: None,
+            is_merge_requested: false,
+        };
         let cache = BlockCache::new(cache_bytes);
         let mut base = Self {
             storage,
@@ -330,6 +339,11 @@ impl KvBase for TreeBase {
         self.lock().tidy(&self.cache, gain_min).inspect_err(|e| self.note_damage(e))
     }
 
+    fn request_compaction(&self) {
+        let mut writer = self.lock();
+        (writer.tidying, writer.is_merge_requested) = (Some(0), true);
+    }
+
     fn set_cache_bytes(&self, bytes: usize) {
         self.cache_bytes.store(bytes, Ordering::Relaxed);
         self.divide_cache();
@@ -429,6 +443,8 @@ struct Writer {
     free: Vec<Blob>,
     /// While it gives back space: what a merge must free to be worth it.
     tidying: Option<u64>,
+    /// All runs are to be merged as soon as no other merge is in progress.
+    is_merge_requested: bool,
 }
 
 impl Writer {

@@ -1,5 +1,5 @@
-//! Gives back the space of removed rows when the disk is nearly full, or was when an omap was dropped, and when the
-//! metadata has overflowed its own device.
+//! Gives back the space of removed rows when the disk is nearly full, or was when an omap was dropped, when the
+//! metadata has overflowed its own device, and when an operator asks for a compaction.
 //!
 //! Otherwise merges advance only with checkpoints, and a full disk takes no writes that would lead to one. Space is free for
 //! data only once the device is cut, so what is left after the merges moves to its beginning.
@@ -27,6 +27,7 @@ impl Writer {
         self.reclaim(cache).map_err(unwritable)?;
         let has_stepped = self.tidy_step(gain_min.max(STEP_BYTES as u64))?;
         self.tidying = has_stepped.then_some(gain_min);
+        self.is_merge_requested &= has_stepped;
         Ok(has_stepped)
     }
 
@@ -37,9 +38,10 @@ impl Writer {
         }
         let goes_on = self.tidying.is_some() && next.is_merging();
         let has_gaps = self.is_worth_cutting_to(self.cells.used(), gain_min);
-        if (goes_on || next.is_worth_merging(gain_min)) && self.has_room_to_merge() {
+        if (goes_on || self.is_merge_requested || next.is_worth_merging(gain_min)) && self.has_room_to_merge() {
             if !next.is_merging() {
                 next.start_merge_of_all();
+                self.is_merge_requested = false;
             }
             self.merge(&mut next, STEP_BYTES)?;
         } else if next.dropped == self.durable.dropped && !(has_gaps && self.move_to_front(&mut next)?) {

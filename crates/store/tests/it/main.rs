@@ -18,3 +18,4 @@ mod prefetch;
 mod raw;
 mod rescue;
 mod sharing;
+mod spillover;

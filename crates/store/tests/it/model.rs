@@ -97,6 +97,7 @@ fn run(seeds: impl Iterator<Item = (u64, Place)>, open: &dyn Fn(u64, &SimDisk) -
                     store.close().unwrap();
                     store = open(seed, &disk);
                 }
+                6 => store.compact(),
                 _ => {}
             }
             let after = store.statfs();

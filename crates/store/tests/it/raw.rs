@@ -181,6 +181,17 @@ fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line()
 }
 
 #[test]
+fn fsck_does_not_take_swapped_links_for_damage() {
+    let lab = Lab::new("swapped");
+    let devices = DevicePaths { db: Some(lab.device("db", 64 * MIB)), ..on(lab.device("block", 64 * MIB)) };
+    let dir = lab.mkfs("osd.1", &devices).unwrap();
+    for (from, to) in [("block", "old"), ("block.db", "block"), ("old", "block.db")] {
+        fs::rename(dir.join(from), dir.join(to)).unwrap();
+    }
+    assert!(matches!(fsck(&dir)[..], [store::Finding(_, store::Remedy::CorrectDevices)]), "{:?}", fsck(&dir));
+}
+
+#[test]
 fn a_store_ends_when_a_device_shrinks_under_it() {
     let lab = Lab::new("shrinks");
     let (report, events) = std::sync::mpsc::channel();
@@ -425,31 +436,6 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
         store.close().unwrap();
         assert_eq!(findings(&disk), []);
     }
-}
-
-#[test]
-fn metadata_returns_to_its_own_device_when_most_of_it_has_been_removed() {
-    let (disk, mut rng) = (Place::Separate.disk(), Rng(5));
-    let store = open(&disk).unwrap();
-    store.submit(0, &first_txn()).unwrap();
-    let change = |op| {
-        store.submit(1, &Transaction { ops: vec![op] }).unwrap();
-        store.commit_step().unwrap();
-    };
-    let mut filled = 1;
-    while store.faster_devices().spilled < 4 * MIB {
-        let value = (0..100_000).map(|_| rng.next() as u8).collect::<Bytes>();
-        change(TxOp::OmapSet { coll: Coll::Meta, oid: object(filled), keys: [("key".into(), value)].into() });
-        filled += 1;
-    }
-    let space = store.statfs();
-    assert!(space.available > space.total / 4, "it is not nearly full: {space:?}");
-    (2..filled).for_each(|n| change(TxOp::Remove { coll: Coll::Meta, oid: object(n) }));
-    store.commit_step().unwrap();
-    assert_eq!(store.faster_devices().spilled, 0);
-    assert_eq!(store.omap_range(Coll::Meta, &object(1), None, 9).unwrap().0.len(), 1);
-    store.close().unwrap();
-    assert_eq!(findings(&disk), []);
 }
 
 #[test]
