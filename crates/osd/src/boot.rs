@@ -47,6 +47,7 @@ impl Osd {
                     );
                     return cx.fail(text);
                 }
+                self.epoch_at_start = maps.epoch();
                 self.maps = Some(maps);
                 self.update_compression(cx);
                 self.update_cache_bytes(cx);

@@ -44,6 +44,7 @@ mod mon_requests;
 mod notify_osd_down;
 pub mod offline;
 mod ops;
+mod outdated_store;
 mod pg_creates;
 mod pgs;
 mod pings;
@@ -143,6 +144,8 @@ pub struct Osd {
     state: State,
     /// The epoch in which this process first came up, or 0.
     boot_epoch: Epoch,
+    /// The newest map that the store had when this process started.
+    epoch_at_start: Epoch,
     /// The store has failed, and the OSD is shutting down.
     failed: bool,
     timers: Timers<Timer>,
@@ -213,6 +216,7 @@ impl Osd {
             protection: Protection::configured(&cfg),
             state: State::PreBoot,
             boot_epoch: 0,
+            epoch_at_start: 0,
             failed: false,
             timers: Timers::default(),
             open_files: OpenFiles::default(),

@@ -58,7 +58,7 @@ impl Osd {
         let has_none = maps.epoch() == 0;
         let before = maps.current().clone();
         let may_skip = has_none || from_mon && (self.cluster_maps.full_requested || m.oldest_map > maps.epoch() + 1);
-        let added = match maps.add(m, may_skip) {
+        let mut added = match maps.add(m, may_skip) {
             Ok(added) => added,
             Err(e) => {
                 cx.log(
@@ -80,7 +80,8 @@ impl Osd {
             return;
         }
         self.cluster_maps.full_requested = false;
-        self.submit_own(cx, added.txn);
+        self.notice_outdated_store(cx, &mut added.txn);
+        self.mon_requests.maps_stored = Some(self.submit_own(cx, added.txn));
         self.mon.sub_got("osdmap", self.epoch().into());
         self.heartbeat_peers_changed = true;
         // Must precede anything that PGs send under the new maps, which would be lost with an old session.

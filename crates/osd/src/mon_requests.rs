@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use messages::{MOSDAlive, MOSDBeacon, MOSDPGCreated, MOSDPGTemp, Paxos};
+use messages::{MOSDAlive, MOSDBeacon, MOSDPGCreated, MOSDPGTemp, Message, Paxos};
+use node::{Dest, Output, Token};
 use sorted::{SortedMap, SortedSet};
 use types::{Epoch, OsdId, PgId, pool};
 
@@ -22,6 +23,8 @@ pub(crate) struct MonRequests {
     /// The acting sets that PGs ask for, and whether they insist.
     pub pg_temp: SortedMap<PgId, (Vec<OsdId>, bool)>,
     repeat_at: Option<Duration>,
+    /// The transaction with the newest map.
+    pub maps_stored: Option<Token>,
     /// New PGs that were reported. The monitors may not know of all of them until their pool is complete.
     created: SortedSet<PgId>,
 }
@@ -58,7 +61,15 @@ impl Osd {
         let map = maps.current();
         if self.state == State::Active && map.info(self.setup.whoami).up_thru < self.mon_requests.up_thru {
             let paxos = Paxos { version: map.epoch.into(), ..Paxos::default() };
-            self.mon.send(MOSDAlive { paxos, want: self.mon_requests.up_thru }, cx.out);
+            self.send_after_maps(cx, MOSDAlive { paxos, want: self.mon_requests.up_thru }.into());
+        }
+    }
+
+    /// Sends a request that raises `up_thru`, which must never be an epoch that a crash can take from the store (see
+    /// [`crate::outdated_store`]). Without a session nothing is sent, as each new one begins with these requests.
+    fn send_after_maps(&self, cx: &mut Cx, msg: Message) {
+        if let Some(conn) = self.mon.conn() {
+            cx.out.push(Output::Send { to: Dest::Conn(conn), msg, after: self.mon_requests.maps_stored });
         }
     }
 
@@ -112,7 +123,7 @@ impl Osd {
             if !pg_temp.is_empty() {
                 let epoch = self.epoch();
                 let paxos = Paxos { version: epoch.into(), ..Paxos::default() };
-                self.mon.send(MOSDPGTemp { paxos, map_epoch: epoch, pg_temp, forced }, cx.out);
+                self.send_after_maps(cx, MOSDPGTemp { paxos, map_epoch: epoch, pg_temp, forced }.into());
             }
         }
     }
@@ -120,9 +131,9 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
-    use messages::{Body, Message};
+    use messages::Body;
     use monclient::{MonAddr, MonClient};
-    use node::{ConnId, Endpoint, Output, Peer};
+    use node::{ConnId, Endpoint, Peer};
     use osdmap::Incremental;
     use types::{EntityAddrVec, EntityName, PgPool, Uuid};
 

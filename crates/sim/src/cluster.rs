@@ -494,10 +494,10 @@ impl Cluster {
         self.world.start(host);
     }
 
-    /// Replaces the disk of a stopped OSD with an empty one.
-    pub fn wipe_osd(&mut self, n: usize) {
+    /// Replaces the disk of a stopped OSD with an empty one, and returns the one that it had.
+    pub fn wipe_osd(&mut self, n: usize) -> Box<dyn SimStore> {
         let disk = self.disks.make(&mut self.new_disks, self.origin.plan.model_disk(n));
-        self.world.replace_disk(self.osds[n], disk);
+        self.world.replace_disk(self.osds[n], disk)
     }
 
     /// Replaces the disk of a stopped monitor with an empty one; it must rejoin as a new member.

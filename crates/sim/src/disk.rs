@@ -56,6 +56,8 @@ pub trait SimStore {
     }
     /// Loses what is not durable. `rng` decides about torn and partial writes.
     fn crash(&mut self, rng: &mut Rng);
+    /// A copy of what is durable.
+    fn snapshot(&self) -> Box<dyn SimStore>;
 }
 
 /// The last large writes to the disks of a cluster. All OSDs store the same maps, and each of them is in memory once.
@@ -109,6 +111,11 @@ fn used(space: &Statfs) -> u64 {
 }
 
 impl SimStore for ModelDisk {
+    fn snapshot(&self) -> Box<dyn SimStore> {
+        let (durable, visible) = (self.durable.clone(), self.durable.clone());
+        Box::new(Self { durable, visible, writes: self.writes.clone(), has_size: self.has_size, ..Self::default() })
+    }
+
     fn reader(&self) -> &dyn ObjectRead {
         &self.visible
     }
@@ -237,6 +244,10 @@ impl StoreDisk {
 }
 
 impl SimStore for StoreDisk {
+    fn snapshot(&self) -> Box<dyn SimStore> {
+        Box::new(Self::opened(self.disk.crash(CrashLoss::All, &mut |_| 0), self.superblock.clone()))
+    }
+
     fn set_compression(&mut self, pools: PoolCompression) {
         self.store().0.set_compression(pools);
     }

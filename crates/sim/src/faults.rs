@@ -8,17 +8,21 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
+use crate::disk::SimStore;
 use crate::rng::Rng;
 use crate::world::{FaultRates, HostId};
 
 /// The kinds of faults in a scenario. Not all occur in every one, which makes scenarios differ more.
-#[derive(Debug)]
 pub struct Faults {
     kinds: Vec<Kind>,
     /// The names of the pools.
     pools: Vec<String>,
     /// Commands that revert what the operator did.
     undo: Vec<Value>,
+    /// The disk that was replaced last, and its OSD.
+    retired: Option<(usize, Box<dyn SimStore>)>,
+    /// Whether such a disk was put back.
+    pub has_outdated_store: bool,
     /// The hosts whose clocks may jump, besides OSDs.
     clocks: [HostId; 2],
     /// A temporary pool with the next step of its life, and the number of those before it.
@@ -101,7 +105,16 @@ impl Faults {
         // Every scenario kills something.
         kinds.push(*rng.pick(&[Kind::Kill, Kind::Power, Kind::Blackout]));
         let pools = (0..c.work.borrow().pools.len()).map(Cluster::pool_name).collect();
-        Self { kinds, pools, undo: Vec::new(), clocks: [c.mons[0], c.clients[0]], aside: None, asides: 0 }
+        Self {
+            kinds,
+            pools,
+            undo: Vec::new(),
+            retired: None,
+            has_outdated_store: false,
+            clocks: [c.mons[0], c.clients[0]],
+            aside: None,
+            asides: 0,
+        }
     }
 
     /// Pools also reach their quotas from now on.
@@ -326,17 +339,27 @@ impl Faults {
         }
     }
 
-    /// Replaces an OSD's disk with an empty one after all PGs are clean.
+    /// Replaces an OSD's disk with an empty one after all PGs are clean. Every second time, the one that was replaced
+    /// is put back instead.
     fn wipe(&mut self, c: &mut Cluster, osd: usize) {
         self.undo(c);
         c.heal();
         c.world.fault_rates = FaultRates::default();
         c.start_all();
-        if c.becomes_clean(Duration::from_secs(100)) {
-            c.kill_osd(osd);
-            c.wipe_osd(osd);
-            c.start_osd(osd);
+        if !c.becomes_clean(Duration::from_secs(100)) {
+            return;
         }
+        let retired = self.retired.take();
+        let osd = retired.as_ref().map_or(osd, |(osd, _)| *osd);
+        c.kill_osd(osd);
+        match retired {
+            Some((_, disk)) => {
+                c.world.replace_disk(c.osds[osd], disk);
+                self.has_outdated_store = true;
+            }
+            None => self.retired = Some((osd, c.wipe_osd(osd))),
+        }
+        c.start_osd(osd);
     }
 
     /// Reverts what the operator did.

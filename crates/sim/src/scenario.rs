@@ -360,7 +360,9 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     if !matches!(shape, Shape::Sick(_)) {
         scrubs::found_nothing(&c.world);
     }
-    lost_writes::none_reported(&c.world);
+    if !faults.has_outdated_store {
+        lost_writes::none_reported(&c.world);
+    }
     if snaps != Snaps::None || copies.is_some() {
         c.remove_snapshots();
         c.wait_trimmed();

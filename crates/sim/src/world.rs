@@ -262,12 +262,18 @@ impl World {
         }
     }
 
-    /// Replaces the disk of a stopped host; its data is lost.
-    pub fn replace_disk(&mut self, host: HostId, disk: Box<dyn SimStore>) {
+    /// Replaces the disk of a stopped host, and returns the one that it had.
+    pub fn replace_disk(&mut self, host: HostId, disk: Box<dyn SimStore>) -> Box<dyn SimStore> {
         assert!(!self.is_up(host), "{} runs", self.hosts[host].label);
         self.note_of(host, "has a new disk");
-        self.hosts[host].disk = disk;
+        let old = std::mem::replace(&mut self.hosts[host].disk, disk);
         self.each_invariant(|i, _| i.wiped(host));
+        old
+    }
+
+    /// A copy of what is durable on the disk of a host.
+    pub fn snapshot_disk(&self, host: HostId) -> Box<dyn SimStore> {
+        self.hosts[host].disk.snapshot()
     }
 
     /// The OSD that is running on a host.

@@ -2,9 +2,9 @@
 
 use messages::{ClogLevel, MOSDBoot};
 use node::{ConnId, Level};
-use osdmap::{Incremental, OsdMap, WEIGHT_IN, flag, state};
+use osdmap::{Incremental, OsdInfo, OsdMap, WEIGHT_IN, flag, state};
 use sorted::SortedMap;
-use types::{EntityAddrVec, OsdId};
+use types::{EntityAddrVec, OsdId, OsdSuperblock};
 
 use super::location;
 use crate::change::Space;
@@ -35,6 +35,12 @@ fn fits(map: &OsdMap, osd: OsdId) -> bool {
 fn is_new_process(map: &OsdMap, m: &MOSDBoot) -> bool {
     // OSDs of version d83a904 always name the epoch of their map here, which is later than when they were last up.
     m.boot_epoch == 0 || m.boot_epoch > map.up_from(m.sb.whoami)
+}
+
+/// Whether an OSD has been up without what its store has now: the store is empty, was replaced by another one in the meantime,
+/// or is an older copy. An OSD requests `up_thru` only for maps that it has committed.
+fn has_missed_its_past(store: &OsdSuperblock, info: &OsdInfo) -> bool {
+    store.mounted <= info.lost_at || store.current_epoch < info.up_thru
 }
 
 impl Mon {
@@ -151,8 +157,8 @@ impl Mon {
             map.inc.new_uuid.insert(osd, m.sb.osd_fsid);
         }
         let info = base.info(osd);
-        // It has been up before, but its store has not: it has lost its data, and PGs must not rely on it.
-        if m.sb.mounted == 0 && base.exists(osd) && info.up_from > info.lost_at {
+        // PGs must not rely on it.
+        if has_missed_its_past(&m.sb, &info) && base.exists(osd) && info.up_from > info.lost_at {
             map.inc.new_lost.insert(osd, base.epoch);
         }
         if (m.sb.mounted, m.sb.clean_thru) > (info.last_clean_begin, info.last_clean_end) {

@@ -14,6 +14,7 @@ mod keys;
 mod maps;
 mod marked_down;
 mod mons;
+mod outdated_stores;
 mod pg_num;
 mod scale;
 mod scenarios;

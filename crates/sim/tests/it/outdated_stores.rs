@@ -1,0 +1,61 @@
+//! OSDs that start with an older store than they last had.
+
+use serde_json::json;
+use sim::{Cluster, Plan, SimStore};
+
+fn cluster(seed: u64, pgs: u32) -> Cluster {
+    let mut c = Cluster::new(seed, &Plan::default());
+    c.wait_up(3);
+    c.create_pool(pgs);
+    c.wait_clean();
+    c.more_writes(50);
+    c
+}
+
+/// osd.0 and osd.1 take writes, and then osd.1 returns with an older disk, together with osd.2. If it `boots_late`, it has
+/// stored the newest maps by then.
+fn only_osd_0_has_the_newest_writes(c: &mut Cluster, older: Box<dyn SimStore>, boots_late: bool) {
+    c.kill_osd(2);
+    c.more_writes(100);
+    c.load(false);
+    c.kill_osd(0);
+    c.kill_osd(1);
+    c.world.replace_disk(c.osds[1], older);
+    if boots_late {
+        c.command(&json!({"prefix": "osd set", "key": "noup"}));
+        c.start_osd(1);
+        c.run(5);
+        c.kill_osd(1);
+        c.command(&json!({"prefix": "osd unset", "key": "noup"}));
+    }
+    c.start_osd(1);
+    c.start_osd(2);
+    c.run(60);
+    c.wait_pgs(&["down"]);
+    c.start_osd(0);
+    c.settle();
+}
+
+#[test]
+fn a_disk_that_was_replaced_does_not_stand_in_for_its_successor() {
+    let mut c = cluster(1, 1);
+    // It never requests `up_thru`, so that only the monitors can tell.
+    c.command(&json!({"prefix": "osd primary-affinity", "id": 1, "weight": 0.0}));
+    c.wait_clean();
+    c.kill_osd(1);
+    let retired = c.wipe_osd(1);
+    c.start_osd(1);
+    c.wait_up(3);
+    c.wait_clean();
+    only_osd_0_has_the_newest_writes(&mut c, retired, false);
+}
+
+#[test]
+fn a_snapshot_of_a_disk_does_not_stand_in_for_what_was_written_to_it_later() {
+    for boots_late in [false, true] {
+        let mut c = cluster(2, 8);
+        let snapshot = c.world.snapshot_disk(c.osds[1]);
+        only_osd_0_has_the_newest_writes(&mut c, snapshot, boots_late);
+        assert!(boots_late || c.world.osd(c.osds[1]).unwrap().reported_for_lost_writes().contains(&1));
+    }
+}
