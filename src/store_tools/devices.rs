@@ -22,6 +22,13 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
     if osd.join("store/superblock").exists() {
         bail!("{daemon} has a store in {0}/store: move that away first; nothing was changed", osd.display());
     }
+    if let Some(found) = store::identify(&osd.join(Role::Block.link())) {
+        bail!(
+            "{0}/block leads to {found}; nothing was changed; if no PG needs its data, erase its devices with `spirula store \
+             wipe`, or delete the links {0}/block* to keep them as they are",
+            osd.display()
+        );
+    }
     let is_new = !osd.exists();
     let made = mkfs_for(&cluster, &osd, id, devices);
     if made.is_err() && is_new {

@@ -57,6 +57,13 @@ pub fn store_dir(dir: &Path) -> Result<PathBuf> {
             return Ok(candidate);
         }
     }
+    if let Ok(device) = std::fs::read_link(dir.join("block.last")) {
+        bail!(
+            "{} has lost its link `block`, which led to {}: start the OSD, or restore it with `ln -s`",
+            dir.display(),
+            device.display()
+        );
+    }
     bail!("no store in {}: use an OSD's folder, such as spirula-data/osd.0", dir.display())
 }
 

@@ -86,7 +86,7 @@ pub fn fsck(dir: &Path) -> Vec<Finding> {
 }
 
 /// Whether the error is about a device or file that no repair may touch.
-fn is_wrong_device(e: &OpenError) -> bool {
+pub(crate) fn is_wrong_device(e: &OpenError) -> bool {
     match e {
         OpenError::Device(e) | OpenError::Superblock(SuperblockError::Device(e)) => !matches!(
             e,

@@ -79,8 +79,8 @@ pub use device::{BlockDevice, Devices, FileDevice};
 pub use fsck::{Finding, Remedy, fsck, fsck_devices};
 pub use kv::{KvError, Table};
 pub use raw::{
-    Contents, DeviceError, DevicePaths, Identity, Role, SIZE_MIN as DEVICE_SIZE_MIN, check_not_in_use, contents,
-    identify, is_linked, wipe,
+    CREATED_FILE, Contents, DeviceError, DevicePaths, Identity, Role, SIZE_MIN as DEVICE_SIZE_MIN, check_not_in_use,
+    contents, identify, is_linked, wipe,
 };
 pub use reader::Reader;
 pub use repair::{Repaired, repair};

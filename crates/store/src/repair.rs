@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::alloc::Allocator;
 use crate::chunk_map::{CountedOwners, owners_key};
 use crate::device::{Access, Devices};
-use crate::fsck::{Finding, Remedy, fsck_files};
+use crate::fsck::{Finding, Remedy, fsck_files, is_wrong_device};
 use crate::kv::{self, KvBase, KvError, Table};
 use crate::onode::{BLOCK, Chunk, Onode, chunk_key};
 use crate::overlay::{Layers, Overlay};
@@ -44,7 +44,7 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
     let mut done = match open_existing(dir, &superblock, Access::Write) {
         Ok(devices) => repair_files(&devices, &superblock, &disk, dry_run)?,
         // The data may well be intact, and the error says what to do.
-        Err(e @ (OpenError::Device(_) | OpenError::ForeignData(_))) => return Err(e),
+        Err(e) if is_wrong_device(&e) => return Err(e),
         Err(OpenError::Io(e)) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
         Err(e) => Repaired {
             repaired: Vec::new(),
@@ -193,7 +193,7 @@ fn advice(remedy: Remedy, superblock: &Superblock, disk: &str, is_raw: bool) -> 
         _ if is_raw => format!(
             "only other OSDs have this data: first try `spirula store export` for PGs that no other OSD has; then `spirula \
              disk replace OSD DEVICE`, or `spirula store wipe DEVICE --yes` and `spirula store mkfs --dir {disk} --block \
-             DEVICE`, makes an empty store, which the OSD fills from them"
+             DEVICE` (with `--db` and `--wal` for faster devices), makes an empty store, which the OSD fills from them"
         ),
         _ => format!(
             "only other OSDs have this data: move {disk} away and start the OSD, which creates an empty store and \

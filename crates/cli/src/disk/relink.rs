@@ -19,18 +19,21 @@ const LAST_BLOCK: &str = "block.last";
 /// empty store without them. Others need not wait for the disks of this machine.
 ///
 /// # Errors
-/// If a link cannot be replaced, several devices have its store, or none has that of a lost link.
+/// If a link cannot be replaced, several devices have its store, or none has that of a lost link or of one that leads to an earlier
+/// store.
 pub fn relink(data: &Path, has_disk: bool) -> Result<()> {
     relink_among(data, has_disk, &scan::devices)
 }
 
 fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>) -> Result<()> {
     let Some(uuid) = written_uuid(data) else { return Ok(()) };
+    let with_uuid =
+        |device: &Path, role| store::identify(device).filter(|found| found.role == role && found.uuid == uuid);
+    // The main device is linked first.
+    let main = || with_uuid(&data.join(Role::Block.link()), Role::Block);
     let is_its = |device: &Path, role| {
-        let found = store::identify(device).filter(|found| found.role == role && found.uuid == uuid);
-        // The main device is linked first.
-        let main = || store::identify(&data.join(Role::Block.link())).filter(|_| role != Role::Block);
-        found.is_some_and(|found| !main().is_some_and(|main| main.uuid == found.uuid && found.is_outdated(&main)))
+        let found = with_uuid(device, role).filter(|found| !found.is_replaced_in(data));
+        found.is_some_and(|found| role == Role::Block || !main().is_some_and(|main| found.is_outdated(&main)))
     };
     let last = std::fs::read_link(data.join(LAST_BLOCK)).ok().map(|to| data.join(to));
     let had_disk = has_disk || last.is_some() || Role::ALL.iter().any(|role| data.join(role.link()).is_symlink());
@@ -38,7 +41,8 @@ fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>)
     let are_lost = had_disk && !data.is_symlink() && !store::is_linked(data) && !data.join("store").exists();
     for role in Role::ALL {
         let link = data.join(role.link());
-        if !are_lost && !link.is_symlink() || is_its(&link, role) {
+        let is_needed = are_lost || link.is_symlink() || main().is_some_and(|main| main.others.contains(&role));
+        if !is_needed || is_its(&link, role) {
             continue;
         }
         let mut all: Vec<PathBuf> = devices().into_iter().filter(|device| is_its(device, role)).collect();
@@ -49,6 +53,13 @@ fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>)
         if let Some(device) = only_one(&all, &link)? {
             tracing::info!("{} has another name now: {}", link.display(), device.display());
             place::link(&place::stable_name(device), &link)?;
+        } else if role == Role::Block && main().is_some() {
+            bail!(
+                "{} leads to a disk that the OSD had before its present store was made, and no disk of this host has that \
+                 store: attach it; only if it is lost, delete {} to go back to the old one",
+                link.display(),
+                data.join(store::CREATED_FILE).display()
+            );
         } else if are_lost && role == Role::Block {
             let command = if has_disk {
                 "disk replace".to_owned()
@@ -176,6 +187,34 @@ mod tests {
         fs::remove_dir_all(&lab).unwrap();
         assert_eq!((restored, in_folder), (Ok(disk), Ok(())));
         assert!(lost.unwrap_err().contains("`spirula store mkfs --dir"));
+    }
+
+    #[test]
+    fn the_devices_of_an_earlier_store_with_the_same_uuid_are_never_used() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-retired-{}", std::process::id()));
+        fs::create_dir_all(&lab).unwrap();
+        let (data, uuid) = (lab.join("osd.0"), Uuid::from_random([1; 16]));
+        let [old, new] = [["vda", "vdb"], ["vdc", "vdd"]].map(|names| names.map(|name| lab.join(name)));
+        let links = ["block", "block.db"].map(|name| data.join(name));
+        for disks in [&old, &new] {
+            disks.iter().for_each(|disk| fs::File::create(disk).unwrap().set_len(64 << 20).unwrap());
+            links.iter().for_each(|link| _ = fs::remove_file(link));
+            let devices = DevicePaths { block: disks[0].clone(), db: Some(disks[1].clone()), wal: None };
+            Store::mkfs_on(&devices, &data, uuid, [].into()).unwrap();
+        }
+        fs::write(data.join("uuid"), format!("{uuid}\n")).unwrap();
+        let start = |attached: &[PathBuf]| {
+            let relinked = relink_among(&data, true, &|| attached.to_vec()).map_err(|e| e.to_string());
+            relinked.map(|()| links.each_ref().map(|link| fs::read_link(link).unwrap()))
+        };
+        old.iter().zip(&links).for_each(|(disk, link)| place::link(disk, link).unwrap());
+        let all = [old.clone(), new.clone()].concat();
+        let (without_new, with_both) = (start(&old), start(&all));
+        fs::remove_file(&links[1]).unwrap();
+        let without_link = start(&all);
+        fs::remove_dir_all(&lab).unwrap();
+        assert!(without_new.unwrap_err().contains("before its present store was made"));
+        assert_eq!([with_both, without_link], [Ok(new.clone()), Ok(new)]);
     }
 
     #[test]

@@ -21,7 +21,10 @@ pub struct Identity {
     pub role: Role,
     /// When the store was created, in seconds since 1970.
     pub created: u64,
+    pub(super) created_ns: u64,
     generation: u64,
+    /// The devices that the store has besides the main one.
+    pub others: Vec<Role>,
     /// The size that the store uses.
     pub size: u64,
     /// The metadata given when the store was created: `daemon` (such as `osd.3`), `fsid` (the cluster), …
@@ -29,9 +32,9 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether this device is an old copy, given the main device of its store.
+    /// Whether this device is an old copy, or that of an earlier store, given the main device with the same UUID.
     pub fn is_outdated(&self, main: &Self) -> bool {
-        outdated(main.generation, self.generation) == Some(Outdated::Other)
+        self.created_ns != main.created_ns || outdated(main.generation, self.generation) == Some(Outdated::Other)
     }
 }
 
@@ -39,7 +42,16 @@ impl From<&Label> for Identity {
     fn from(label: &Label) -> Self {
         let created = label.created / 1_000_000_000;
         let Superblock { uuid, size, meta, .. } = label.superblock.clone();
-        Self { uuid, role: label.role, created, generation: label.generation, size, meta }
+        Self {
+            uuid,
+            role: label.role,
+            created,
+            created_ns: label.created,
+            others: label.others.clone(),
+            generation: label.generation,
+            size,
+            meta,
+        }
     }
 }
 

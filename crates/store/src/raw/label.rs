@@ -256,7 +256,8 @@ fn read_copy(device: &dyn BlockDevice, place: u64) -> io::Result<Copy> {
         at += n;
     }
     let len = text.iter().position(|b| *b == 0).unwrap_or(text.len());
-    Ok(Some(Label::from_text(&String::from_utf8_lossy(&text[..len]))))
+    // A device may end before this place. A loop device without a file has no bytes at all.
+    Ok((len > 0).then(|| Label::from_text(&String::from_utf8_lossy(&text[..len]))))
 }
 
 #[cfg(test)]

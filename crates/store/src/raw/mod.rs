@@ -14,6 +14,7 @@ pub mod disk;
 pub mod generation;
 mod label;
 mod log;
+mod newest;
 mod replay;
 mod segments;
 mod space;
@@ -30,6 +31,7 @@ use types::Uuid;
 
 pub use contents::{Contents, Identity, check_not_in_use, contents, identify, wipe};
 pub use label::Role;
+pub use newest::CREATED_FILE;
 pub use replay::{share_during_repair, share_during_replay};
 pub use segments::{Segments, claim};
 pub use space::SharedAllocator;
@@ -64,10 +66,14 @@ pub enum DeviceError {
     #[error("{device} holds {contents}, not this store's `{role}`; nothing was changed")]
     OtherContents { device: String, contents: Contents, role: &'static str },
     #[error(
+        "{device} holds the `{role}` of another store that this OSD has had: link the current one (`ln -sfn`); nothing was changed"
+    )]
+    OtherStore { device: String, role: &'static str },
+    #[error(
         "{device} is an outdated copy of this store's `{role}`: link the current one (`ln -sfn`); nothing was changed"
     )]
     Outdated { device: String, role: &'static str },
-    #[error("the store has a device `{0}`, but its folder has no link to it")]
+    #[error("the store has a device `{0}`, but its folder has no link to it: add that with `ln -s`")]
     NoLink(&'static str),
     #[error("the store's folder has a link `{0}`, but the store has no such device: remove the link")]
     UnknownLink(&'static str),
@@ -217,6 +223,13 @@ impl Disks {
                 if label.role == role && is_ours(&label) && contents::reused_for(&**device).is_none() =>
             {
                 *label
+            }
+            Found::Label(label)
+                if label.role == role
+                    && !is_ours(&label)
+                    && main.is_some_and(|main| main.superblock.uuid == label.superblock.uuid) =>
+            {
+                return Err(DeviceError::OtherStore { device: name.clone(), role: role.link() }.into());
             }
             _ => return Err(other(contents::of(&**device)?).into()),
         };
@@ -385,6 +398,8 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
     let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));
     let begun = paths.all().filter(|(role, path)| real(path) == real(&dir.join(role.link())));
     disks.check_unused(uuid, was_interrupted, &begun.map(|(role, _)| role).collect::<Vec<_>>())?;
+    let created = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_nanos() as u64);
+    newest::record(dir, uuid, created)?;
     for (role, _) in linked(dir) {
         fs::remove_file(dir.join(role.link()))?;
     }
@@ -399,6 +414,5 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
         (None, Some(_)) => (log_space / 4).min(LOG_MAX),
         (None, None) => Geometry::new(uuid, disks.block().len()).wal_ring,
     };
-    let created = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_nanos() as u64);
     disks.format(uuid, ring / BLOCK * BLOCK, created, meta)
 }

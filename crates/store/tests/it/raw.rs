@@ -192,6 +192,28 @@ fn fsck_does_not_take_swapped_links_for_damage() {
 }
 
 #[test]
+fn a_repair_does_not_give_up_a_store_whose_faster_device_is_shrunk_replaced_or_not_linked() {
+    let lab = Lab::new("intact");
+    let with_db = |n| DevicePaths {
+        db: Some(lab.device(&format!("db{n}"), 80 * MIB)),
+        ..on(lab.device(&format!("b{n}"), 64 * MIB))
+    };
+    let [dir, earlier] = [1, 2].map(|n| lab.mkfs(&format!("osd.{n}"), &with_db(n)).unwrap());
+    let refused = |why: &str| {
+        let error = types::error_chain(&store::repair(&dir, false).unwrap_err());
+        assert!(error.contains(why), "{error}");
+    };
+    lab.device("db1", 70 * MIB);
+    refused("give it its size back");
+    lab.device("db1", 0);
+    refused("holds nothing");
+    fs::rename(earlier.join("block.db"), dir.join("block.db")).unwrap();
+    refused("another store that this OSD has had");
+    fs::remove_file(dir.join("block.db")).unwrap();
+    refused("`ln -s`");
+}
+
+#[test]
 fn a_store_ends_when_a_device_shrinks_under_it() {
     let lab = Lab::new("shrinks");
     let (report, events) = std::sync::mpsc::channel();
