@@ -15,6 +15,7 @@
 //! Invariants:
 //! - A notify waits only for watches in [`Watches`], and each of these has the notify in its `pending`.
 //! - A watch without a connection has a deadline.
+//! - Nothing is due for a watch before `earliest`.
 
 mod notify;
 mod watcher;
@@ -104,6 +105,8 @@ pub struct SilenceUpdate {
 #[derive(Debug, Default)]
 pub struct Watches {
     objects: BTreeMap<HObject, SortedMap<WatchKey, Watch>>,
+    /// May be too early. Each call into the PG asks for it, and a PG can have thousands of watches.
+    earliest: Option<Duration>,
     notifies: BTreeMap<u64, Notify>,
     last_id: u32,
     /// When the PG became active in this interval.
@@ -112,6 +115,11 @@ pub struct Watches {
     earlier: BTreeMap<(HObject, WatchKey), Silence>,
     /// Watches were added by [`Self::adopt`], and their clients may be on the blocklist.
     unchecked: bool,
+}
+
+/// When these watches expire, and when their silence is to be recorded.
+fn times_due(watches: &SortedMap<WatchKey, Watch>) -> impl Iterator<Item = Duration> {
+    watches.values().flat_map(|watch| [watch.deadline, watch.record_due()]).flatten()
 }
 
 impl Watches {
@@ -144,6 +152,7 @@ impl Watches {
                 Watch { recorded, deadline: watch.deadline.max(Some(now.mono + QUEUE_TIME)), ..watch }
             });
         }
+        self.note_deadlines(soid);
     }
 
     /// The PG has become active in a new interval.
@@ -198,6 +207,7 @@ impl Watches {
                 }
             }
         }
+        self.note_deadlines(&soid);
     }
 
     /// A client's connection was lost. Its watches stay until they expire.
@@ -207,11 +217,23 @@ impl Watches {
                 watch.disconnected(now.mono);
             }
         }
+        self.earliest = self.first_due();
     }
 
+    /// Nothing is due before this time.
     pub fn next_deadline(&self) -> Option<Duration> {
-        let watches = self.objects.values().flat_map(SortedMap::values).flat_map(|w| [w.deadline, w.record_due()]);
-        watches.flatten().chain(self.notifies.values().map(|n| n.deadline)).min()
+        debug_assert!(self.first_due().is_none_or(|due| self.earliest.is_some_and(|earliest| earliest <= due)));
+        let earliest = self.earliest.filter(|_| !self.objects.is_empty());
+        self.notifies.values().map(|n| n.deadline).chain(earliest).min()
+    }
+
+    fn first_due(&self) -> Option<Duration> {
+        self.objects.values().flat_map(times_due).min()
+    }
+
+    /// To be called when the watches of an object have changed.
+    fn note_deadlines(&mut self, soid: &HObject) {
+        self.earliest = self.objects.get(soid).into_iter().flat_map(times_due).chain(self.earliest).min();
     }
 
     /// Completes the notifies that have timed out and returns the watches that have expired. Each is returned once: if
@@ -254,6 +276,7 @@ impl Watches {
                 out.push(SilenceUpdate { soid: soid.clone(), watch: *key, silence });
             }
         }
+        self.earliest = self.first_due();
         out
     }
 
@@ -265,6 +288,7 @@ impl Watches {
             watch.recorded = Some(RecordedSilence { at, absent: Duration::ZERO });
             watch.record_after = now.mono + RETRY;
         }
+        self.note_deadlines(&update.soid);
     }
 
     /// Discards everything at the end of an interval. Clients are not notified: they learn of it from the map.
@@ -277,6 +301,7 @@ impl Watches {
         } else {
             self.earlier.clear();
         }
+        self.earliest = None;
         self.notifies.clear();
     }
 
@@ -285,6 +310,7 @@ impl Watches {
         if let Some(watch) = self.watch(&expired.soid, &expired.watch) {
             watch.deadline = Some(now.mono + RETRY);
         }
+        self.note_deadlines(&expired.soid);
     }
 
     fn take_watches(&mut self, mut has_expired: impl FnMut(&Watch) -> bool) -> Vec<Expired> {
@@ -295,6 +321,7 @@ impl Watches {
                 out.push(Expired { soid: soid.clone(), watch: *key });
             }
         }
+        self.earliest = self.first_due();
         out
     }
 
