@@ -1,5 +1,6 @@
 //! How much of `osd_memory_target` the store gets for its caches. All else that an OSD holds has limits of its own: PG logs,
-//! requests in flight, and changes that wait for a checkpoint.
+//! requests in flight, and changes that wait for a checkpoint. The caches make room for what only a degraded or damaged cluster
+//! needs: the lists of missing objects, and the findings of scrubs.
 
 use node::Output;
 use pg::Pg;
@@ -12,6 +13,8 @@ const MIB: u64 = 1 << 20;
 const BASE: u64 = 181 * MIB;
 /// With less, most operations would have to read metadata again.
 const CACHE_MIN: u64 = 14 * MIB;
+/// The caches make room in steps of this size.
+const STEP: u64 = 8 * MIB;
 
 /// A quarter is left for what the caches do not count: their tables, and gaps in the heap.
 fn cache_bytes(target: u64) -> usize {
@@ -21,7 +24,18 @@ fn cache_bytes(target: u64) -> usize {
 impl Osd {
     /// Tells the store the size of its caches.
     pub(crate) fn update_cache_bytes(&self, cx: &mut Cx) {
-        cx.out.push(Output::CacheBytes(cache_bytes(self.cfg.u64("osd_memory_target"))));
+        let target = self.cfg.u64("osd_memory_target").saturating_sub(self.bytes_for_failures);
+        cx.out.push(Output::CacheBytes(cache_bytes(target)));
+    }
+
+    /// Counts the memory for missing objects and findings, and adapts the caches.
+    pub(crate) fn count_bytes_for_failures(&mut self, cx: &mut Cx) {
+        self.scrubs.finding_bytes = self.pgs.values().filter_map(Pg::scrub_results).map(|found| found.bytes()).sum();
+        let bytes = self.scrubs.finding_bytes + self.pgs.values().map(Pg::missing_bytes).sum::<usize>();
+        let bytes = bytes as u64 / STEP * STEP;
+        if bytes != std::mem::replace(&mut self.bytes_for_failures, bytes) {
+            self.update_cache_bytes(cx);
+        }
     }
 
     /// Trims the log of one PG that exceeds its share and has no writes to do that. All at once would hold up clients.

@@ -153,6 +153,7 @@ impl Primary {
             for e in pg.log.after(info.last_update).filter(|e| !e.is_error() && e.soid <= info.last_backfill) {
                 missing.add_next_event(e);
             }
+            missing.shrink_to_fit();
             Catchup::LogSince(info.last_update)
         };
         info.last_update = pg.info.last_update;
@@ -195,6 +196,7 @@ impl Primary {
                 self.missing_loc.add_active_missing(m);
             }
         }
+        self.missing_loc.shrink_to_fit();
         // An object can also become unfound later, when a copy turns out to be unreadable.
         let participants = pg.past.all_participants().iter().map(|s| s.osd);
         self.peers.might_have_unfound = participants.chain(self.peers.info.keys().copied()).collect();

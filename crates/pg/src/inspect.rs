@@ -5,6 +5,7 @@ use std::time::Duration;
 use types::{EVersion, EntityAddr, Epoch, HObject, LogEntry, OsdId};
 
 use crate::lease::Readable;
+use crate::missing::Missing;
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::watch::WatchKey;
@@ -52,6 +53,15 @@ impl Pg {
     /// How many objects this copy lacks.
     pub fn num_missing(&self) -> usize {
         self.pg.missing.len()
+    }
+
+    /// About how much memory it takes to know which objects this copy lacks and, on a primary, which the others do.
+    pub fn missing_bytes(&self) -> usize {
+        /// For an entry of a missing set, and for one with the locations of an object.
+        const ENTRY_BYTES: usize = 256;
+        let of_primary =
+            |p: &Primary| p.missing_loc.all().len() + p.peers.missing.values().map(Missing::len).sum::<usize>();
+        (self.pg.missing.len() + self.primary().map_or(0, of_primary)) * ENTRY_BYTES
     }
 
     /// The objects that a primary finds nowhere, with the versions that it needs.

@@ -98,6 +98,7 @@ pub fn merge_log(
         }
         log.head = theirs.head;
         removed.extend(merge_divergent(log, missing, info, cut, divergent));
+        missing.shrink_to_fit();
         info.last_update = log.head;
         info.last_user_version = their_info.last_user_version;
         info.purged_snaps = their_info.purged_snaps.clone();

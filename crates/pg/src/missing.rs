@@ -126,6 +126,11 @@ impl Missing {
         Self::from_items(self.get(soid).map(|item| (soid.clone(), item.clone())).into_iter().collect())
     }
 
+    /// To be called after many objects were added.
+    pub fn shrink_to_fit(&mut self) {
+        self.set.shrink_to_fit();
+    }
+
     /// Empties the set.
     pub fn clear(&mut self) {
         if !self.is_remote {

@@ -84,6 +84,11 @@ impl MissingLoc {
         }
     }
 
+    /// Frees unused memory: a tree that has grown in the order of its keys is half empty.
+    pub fn shrink_to_fit(&mut self) {
+        self.objects = std::mem::take(&mut self.objects).into_iter().collect();
+    }
+
     /// Adds a copy as a source for the objects that it has. Whether there was any new one.
     pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing, log_tail: EVersion) -> bool {
         let mut found = false;

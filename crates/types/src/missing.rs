@@ -167,6 +167,12 @@ impl PgMissing {
         enough && self.remove(oid).is_some()
     }
 
+    /// Frees unused memory: trees that have grown item by item are up to half empty.
+    pub fn shrink_to_fit(&mut self) {
+        self.items = std::mem::take(&mut self.items).into_iter().collect();
+        self.rmissing = std::mem::take(&mut self.rmissing).into_iter().collect();
+    }
+
     pub fn clear(&mut self) {
         self.items.clear();
         self.rmissing.clear();

@@ -70,7 +70,7 @@ impl Findings {
         self.bad_snapsets.append(&mut families.bad);
         self.sum += &families.sum;
         messages.append(&mut families.messages);
-        families.reports.iter().for_each(|report| results.add_snapset(report));
+        families.reports.iter().for_each(|report| results.add_snapset(report, &mut env.scrubs.finding_bytes));
         for note in families.notes {
             env.cluster_log(Level::Info, note);
         }
@@ -128,7 +128,7 @@ impl Findings {
                 self.missing += usize::from(finding.missing > 0);
                 self.inconsistent += usize::from(finding.bad > finding.missing);
                 messages.append(&mut finding.messages);
-                results.add_object(&finding.report);
+                results.add_object(&finding.report, &mut env.scrubs.finding_bytes);
                 found.push(finding);
             }
         }

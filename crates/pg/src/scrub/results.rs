@@ -20,6 +20,8 @@ use crate::snap_map::push_escaped;
 const FINDINGS_MAX: usize = 10_000;
 /// The same for their size. Each has all attributes of all copies, and snapsets can be large.
 const BYTES_MAX: usize = 16 << 20;
+/// A sick disk makes hundreds of PGs inconsistent. Once all PGs of an OSD have [`BYTES_MAX`], each stores only this much.
+const BYTES_MIN: usize = 64 << 10;
 
 /// Sorts in Ceph's order: by snapshot as text, then name, locator and namespace, escaped as in its keys.
 type Key = (String, Vec<u8>);
@@ -28,8 +30,10 @@ type Key = (String, Vec<u8>);
 pub struct Results {
     objects: List,
     snapsets: List,
-    /// The listed heads whose copies all have the same snapset, and nothing wrong but their data or omap.
-    heads_with_same_snapset: BTreeSet<Key>,
+    /// The heads, listed or not, of which more may be wrong than data or omap.
+    doubtful_heads: BTreeSet<Key>,
+    /// There are more of them than [`FINDINGS_MAX`].
+    omits_doubtful_heads: bool,
     /// The copies of clones differ that are not listed.
     pub omits_clones: bool,
 }
@@ -38,21 +42,28 @@ pub struct Results {
 #[derive(Debug, Default)]
 struct List {
     findings: SortedMap<Key, Bytes>,
-    /// The size of all that were added.
+    /// Their size.
     bytes: usize,
     /// Some findings are not listed.
     is_truncated: bool,
 }
 
 impl List {
-    fn add(&mut self, id: &ScrubObjectId, found: &impl Encode) {
-        if self.findings.len() < FINDINGS_MAX && self.bytes < BYTES_MAX {
-            let raw = to_bytes(found, types::features::ALL);
+    /// `osd_bytes` is the size of the findings of all PGs of this OSD.
+    fn add(&mut self, id: &ScrubObjectId, found: &impl Encode, osd_bytes: &mut usize) {
+        let bytes_max = if *osd_bytes < BYTES_MAX { BYTES_MAX } else { BYTES_MIN };
+        self.is_truncated |= self.findings.len() >= FINDINGS_MAX || self.bytes >= bytes_max;
+        if !self.is_truncated {
+            // The encoder's buffer can be twice as large.
+            let raw = Bytes::copy_from_slice(&to_bytes(found, types::features::ALL));
             self.bytes += raw.len();
+            *osd_bytes += raw.len();
             self.findings.insert(key(id), raw);
-        } else {
-            self.is_truncated = true;
         }
+    }
+
+    fn remove(&mut self, key: &Key) {
+        self.bytes -= self.findings.remove(key).map_or(0, |raw| raw.len());
     }
 }
 
@@ -74,30 +85,46 @@ fn has_same_snapset(found: &InconsistentObject) -> bool {
 }
 
 impl Results {
-    pub fn add_object(&mut self, found: &InconsistentObject) {
-        self.objects.add(&found.object, found);
+    /// `osd_bytes` is the sum of [`Self::bytes`] over all PGs of this OSD.
+    pub fn add_object(&mut self, found: &InconsistentObject, osd_bytes: &mut usize) {
+        self.objects.add(&found.object, found, osd_bytes);
         self.omits_clones |= self.objects.is_truncated && found.object.snap != SNAP_HEAD;
-        if !self.objects.is_truncated && has_same_snapset(found) {
-            self.heads_with_same_snapset.insert(key(&found.object));
+        if !has_same_snapset(found) {
+            self.doubt(&found.object);
         }
     }
 
-    pub fn add_snapset(&mut self, found: &InconsistentSnapset) {
-        self.snapsets.add(&found.object, found);
+    pub fn add_snapset(&mut self, found: &InconsistentSnapset, osd_bytes: &mut usize) {
+        self.snapsets.add(&found.object, found, osd_bytes);
+        self.doubt(&found.object);
+    }
+
+    fn doubt(&mut self, id: &ScrubObjectId) {
+        if id.snap != SNAP_HEAD {
+            return;
+        }
+        self.omits_doubtful_heads |= self.doubtful_heads.len() >= FINDINGS_MAX;
+        if !self.omits_doubtful_heads {
+            self.doubtful_heads.insert(key(id));
+        }
     }
 
     /// Whether nothing is wrong with a head's snapset, or no longer.
     pub fn clears_snapset(&self, head: &HObject) -> bool {
-        let key = key(&head.into());
-        let clears = |list: &List| !list.is_truncated && !list.findings.contains_key(&key);
-        clears(&self.snapsets) && (clears(&self.objects) || self.heads_with_same_snapset.contains(&key))
+        !self.omits_doubtful_heads && !self.doubtful_heads.contains(&key(&head.into()))
     }
 
     /// The object has been repaired.
     pub fn remove(&mut self, soid: &HObject) {
         let key = key(&soid.into());
-        self.objects.findings.remove(&key);
-        self.snapsets.findings.remove(&key);
+        self.objects.remove(&key);
+        self.snapsets.remove(&key);
+        self.doubtful_heads.remove(&key);
+    }
+
+    /// The size of the findings.
+    pub fn bytes(&self) -> usize {
+        self.objects.bytes + self.snapsets.bytes
     }
 
     pub fn objects(&self) -> impl Iterator<Item = InconsistentObject> {
@@ -137,16 +164,32 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn large_findings_are_stored_up_to_a_limit_and_then_no_object_is_cleared() {
+    fn head(n: usize) -> HObject {
+        HObject { oid: n.to_string().into(), snap: SNAP_HEAD, ..HObject::default() }
+    }
+
+    fn with_bad_snapsets(count: usize, size: usize, osd_bytes: &mut usize) -> Results {
         let mut results = Results::default();
-        let object = |n: usize| HObject { oid: n.to_string().into(), ..HObject::default() };
-        for n in 0..20 {
-            assert_eq!(results.clears_snapset(&object(99)), n <= 16);
-            let (object, snapset) = ((&object(n)).into(), vec![0; 1 << 20].into());
-            results.add_snapset(&InconsistentSnapset { object, snapset, ..InconsistentSnapset::default() });
+        for n in 0..count {
+            let (object, snapset) = ((&head(n)).into(), vec![0; size].into());
+            results.add_snapset(&InconsistentSnapset { object, snapset, ..InconsistentSnapset::default() }, osd_bytes);
         }
-        assert_eq!(results.snapsets.findings.len(), 16);
+        results
+    }
+
+    #[test]
+    fn the_pgs_of_an_osd_share_the_limit_for_findings_and_each_lists_some() {
+        let mut osd_bytes = 0;
+        let all = [(); 3].map(|()| with_bad_snapsets(10, 1 << 20, &mut osd_bytes));
+        assert_eq!(all.each_ref().map(|results| results.snapsets().count()), [10, 6, 1]);
+        assert_eq!(all.iter().map(Results::bytes).sum::<usize>(), osd_bytes);
+        assert_eq!([9, 10].map(|n| all[2].clears_snapset(&head(n))), [false, true], "listed or not");
+    }
+
+    #[test]
+    fn with_too_many_doubtful_heads_none_is_cleared() {
+        let clears = |count| with_bad_snapsets(count, 0, &mut 0).clears_snapset(&head(usize::MAX));
+        assert_eq!([FINDINGS_MAX, FINDINGS_MAX + 1].map(clears), [true, false]);
     }
 
     #[test]
@@ -157,12 +200,10 @@ mod tests {
                 |set: &'static str| ScrubShard { attrs: [(SS_ATTR.into(), set.into())].into(), ..Default::default() };
             let shards = (0..).map(PgShard::from).zip(snapsets.map(shard)).collect();
             let mut results = Results::default();
-            results.add_object(&InconsistentObject {
-                object: (&head).into(),
-                shards,
-                union_errors,
-                ..Default::default()
-            });
+            results.add_object(
+                &InconsistentObject { object: (&head).into(), shards, union_errors, ..Default::default() },
+                &mut 0,
+            );
             results.clears_snapset(&head)
         };
         assert!(clears(shard_error::READ_ERROR, ["same", "same"]));

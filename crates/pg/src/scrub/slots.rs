@@ -31,6 +31,8 @@ pub struct ScrubSlots {
     /// PGs that have left the queue and have not been told yet.
     granted: Vec<SpgId>,
     pub pace: Pace,
+    /// The size of the findings that all PGs store. Scrubs add to it, and the OSD counts again regularly.
+    pub finding_bytes: usize,
     load: Option<Load>,
     /// The average load over about a day.
     daily: f64,
