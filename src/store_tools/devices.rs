@@ -22,9 +22,10 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
     if osd.join("store/superblock").exists() {
         bail!("{daemon} has a store in {0}/store: move that away first; nothing was changed", osd.display());
     }
-    if let Some(found) = store::identify(&osd.join(Role::Block.link())) {
+    let linked = |link| Some((link, store::identify(&osd.join(link))?));
+    if let Some((link, found)) = [Role::Block.link(), cli::disk::LAST_BLOCK].into_iter().find_map(linked) {
         bail!(
-            "{0}/block leads to {found}; nothing was changed; if no PG needs its data, erase its devices with `spirula store \
+            "{0}/{link} leads to {found}; nothing was changed; if no PG needs its data, erase its devices with `spirula store \
              wipe`, or delete the links {0}/block* to keep them as they are",
             osd.display()
         );

@@ -57,7 +57,7 @@ pub fn store_dir(dir: &Path) -> Result<PathBuf> {
             return Ok(candidate);
         }
     }
-    if let Ok(device) = std::fs::read_link(dir.join("block.last")) {
+    if let Ok(device) = std::fs::read_link(dir.join(cli::disk::LAST_BLOCK)) {
         bail!(
             "{} has lost its link `block`, which led to {}: start the OSD, or restore it with `ln -s`",
             dir.display(),

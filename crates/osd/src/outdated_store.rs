@@ -19,7 +19,8 @@ impl Osd {
         let (me, stored) = (self.setup.whoami, self.epoch_at_start);
         let Some(maps) = self.maps.as_mut().filter(|maps| maps.superblock.mounted != 0) else { return };
         let info = maps.current().info(me);
-        if self.boot_epoch != 0 || info.up_thru <= stored {
+        let has_successor = maps.current().uuid(me) != self.setup.osd_fsid;
+        if self.boot_epoch != 0 || has_successor || info.up_thru <= stored {
             return;
         }
         maps.superblock.mounted = 0;

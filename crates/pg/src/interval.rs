@@ -128,10 +128,14 @@ impl PriorSet {
         let mut survivors = false;
         let mut waiting_for = SortedMap::new();
         for shard in &interval.acting {
+            let may_return = |lost_at| map.is_down(shard.osd) && map.up_from(shard.osd) > lost_at;
             match lost_at(map, shard.osd) {
-                // It has started with an empty store since, or an operator has given it up. Unlike in Ceph, that says nothing
-                // about the other members, so it counts only if it turns out to have a copy from that interval after all.
-                Some(lost_at) if lost_at > interval.first => survivors |= started(shard.osd) >= interval.first,
+                // It has started with an empty or outdated store since, or an operator has given it up. Unlike in Ceph, that says
+                // nothing about the other members, so it counts only if it turns out to have a copy from that interval after
+                // all. If it has been up since and is down again, that is unknown.
+                Some(lost_at) if lost_at > interval.first && !may_return(lost_at) => {
+                    survivors |= started(shard.osd) >= interval.first;
+                }
                 _ if map.is_up(shard.osd) => survivors = true,
                 // It was removed from the cluster, so waiting for it would never end.
                 None => (),

@@ -12,7 +12,7 @@ use super::{place, scan};
 use crate::osd_folder::written_uuid;
 
 /// A second link to the main device, for an OSD of which nothing else says that it has one.
-const LAST_BLOCK: &str = "block.last";
+pub const LAST_BLOCK: &str = "block.last";
 
 /// Corrects each link in an OSD's folder that does not lead to its store, if another device of this machine has it. Also
 /// restores lost links if the OSD `has_disk`, had one at its last start, or another link is left, because it would begin an
@@ -51,7 +51,14 @@ fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>)
             all.extend(last.clone().filter(|device| is_its(device, role)));
         }
         if let Some(device) = only_one(&all, &link)? {
-            tracing::info!("{} has another name now: {}", link.display(), device.display());
+            match with_uuid(&link, role) {
+                Some(_) => tracing::warn!(
+                    "{} led to an earlier store of this OSD; the present one is on {}",
+                    link.display(),
+                    device.display()
+                ),
+                None => tracing::info!("{} has another name now: {}", link.display(), device.display()),
+            }
             place::link(&place::stable_name(device), &link)?;
         } else if role == Role::Block && main().is_some() {
             bail!(
@@ -212,9 +219,12 @@ mod tests {
         let (without_new, with_both) = (start(&old), start(&all));
         fs::remove_file(&links[1]).unwrap();
         let without_link = start(&all);
+        // As if a version that does not know this file had made the store.
+        fs::write(data.join(store::CREATED_FILE), format!("{uuid} 1\n")).unwrap();
+        let with_old_record = start(&all);
         fs::remove_dir_all(&lab).unwrap();
         assert!(without_new.unwrap_err().contains("before its present store was made"));
-        assert_eq!([with_both, without_link], [Ok(new.clone()), Ok(new)]);
+        assert_eq!([with_both, without_link, with_old_record], [(); 3].map(|()| Ok(new.clone())));
     }
 
     #[test]

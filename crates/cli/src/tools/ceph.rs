@@ -27,6 +27,8 @@ const SECRET_PREFIXES: [&str; 2] = ["AQ", "Ag"];
 
 /// A daemon on this machine that takes longer hangs.
 const ASOK_TIMEOUT: Duration = Duration::from_secs(30);
+/// An OSD answers `compact` when it has rewritten all its metadata.
+const COMPACT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Debug, Default)]
 struct Options {
@@ -421,7 +423,8 @@ fn daemon(o: &Options, name: &str) -> Result<i32> {
             }
         }
     };
-    let answer = crate::asok::ask(&path, &command, ASOK_TIMEOUT)?;
+    let timeout = if command["prefix"] == "compact" { COMPACT_TIMEOUT } else { ASOK_TIMEOUT };
+    let answer = crate::asok::ask(&path, &command, timeout)?;
     print_bytes(answer.as_bytes())?;
     if !answer.ends_with('\n') {
         outln!();

@@ -63,7 +63,15 @@ fn served_by_missing_osds(f: &Facts, id: PgId) -> Option<String> {
     let is_missing = |osd: &OsdId, since| !f.is_up(*osd) || f.osds.get(osd).is_some_and(|o| o.lost_at > since);
     let missing = past.iter().rfind(|i| !i.acting.is_empty() && i.acting.iter().all(|osd| is_missing(osd, i.first)))?;
     let osds = words::osds(&missing.acting);
-    Some(format!("only {osds} served PG {id} in epochs {} to {}", missing.first, missing.last))
+    let served = format!("only {osds} served PG {id} in epochs {} to {}", missing.first, missing.last);
+    let running: Vec<OsdId> = missing.acting.iter().copied().filter(|osd| f.is_up(*osd)).collect();
+    if running.is_empty() {
+        return Some(served);
+    }
+    let (who, are) = (words::osds(&running), words::is(running.len()));
+    Some(format!(
+        "{served}; {who} {are} up, but without the store of that time: if it still exists, putting it back helps too"
+    ))
 }
 
 /// A PG needs one member of each former acting set, unless all of them are lost. A primary of Ceph or of the first release goes

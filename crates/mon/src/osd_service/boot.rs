@@ -145,6 +145,14 @@ impl Mon {
         let process_is_new = is_new_process(&base, m);
         let max_interval = self.config.u64("mon_osd_laggy_max_interval") as u32;
         let mark_in = self.marks_in(osd);
+        let info = base.info(osd);
+        let has_lost_writes = has_missed_its_past(&m.sb, &info) && base.exists(osd) && info.up_from > info.lost_at;
+        if has_lost_writes && m.sb.mounted != 0 {
+            let text = format!(
+                "osd.{osd} has started with an older store than it last had; PGs wait for other copies where it lacks writes"
+            );
+            self.pending.clog(ClogLevel::Warn, text);
+        }
         let map = self.map();
         if osd >= map.max_osd() {
             map.inc.new_max_osd = Some(osd + 1);
@@ -156,9 +164,7 @@ impl Mon {
         if base.uuid(osd) != m.sb.osd_fsid {
             map.inc.new_uuid.insert(osd, m.sb.osd_fsid);
         }
-        let info = base.info(osd);
-        // PGs must not rely on it.
-        if has_missed_its_past(&m.sb, &info) && base.exists(osd) && info.up_from > info.lost_at {
+        if has_lost_writes {
             map.inc.new_lost.insert(osd, base.epoch);
         }
         if (m.sb.mounted, m.sb.clean_thru) > (info.last_clean_begin, info.last_clean_end) {

@@ -94,7 +94,7 @@ fn a_replica_that_serves_after_its_lease_is_found() {
 #[test]
 fn a_backfill_that_takes_an_old_version_for_the_newest_is_found() {
     let found = found(Bug::StaleBackfill, 203..300).expect("it is found");
-    assert!(found.contains("differs"), "{found}");
+    assert!(found.contains("differ"), "{found}");
 }
 
 #[test]

@@ -59,3 +59,30 @@ fn a_snapshot_of_a_disk_does_not_stand_in_for_what_was_written_to_it_later() {
         assert!(boots_late || c.world.osd(c.osds[1]).unwrap().reported_for_lost_writes().contains(&1));
     }
 }
+
+#[test]
+fn pgs_wait_for_an_outdated_store_that_has_their_newest_writes() {
+    let mut c = cluster(3, 8);
+    c.kill_osd(2);
+    c.more_writes(100);
+    c.load(false);
+    c.run(5);
+    c.kill_osd(0);
+    let backup = c.world.snapshot_disk(c.osds[0]);
+    c.start_osd(0);
+    c.run(20);
+    c.kill_osd(0);
+    c.kill_osd(1);
+    c.world.replace_disk(c.osds[0], backup);
+    c.start_osd(0);
+    c.run(20);
+    assert_eq!(c.world.osd(c.osds[0]).unwrap().reported_for_lost_writes(), [0]);
+    c.kill_osd(0);
+    c.wipe_osd(1);
+    c.start_osd(1);
+    c.start_osd(2);
+    c.run(60);
+    c.wait_pgs(&["down"]);
+    c.start_osd(0);
+    c.settle();
+}

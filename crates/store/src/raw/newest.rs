@@ -25,10 +25,11 @@ pub(super) fn record(dir: &Path, uuid: Uuid, created: u64) -> io::Result<()> {
 }
 
 impl Identity {
-    /// Whether the folder has got another store with the same UUID in place of this one.
+    /// Whether the folder has got another store with the same UUID in place of this one. A store that is newer than the file was
+    /// made by a version that does not write it.
     pub fn is_replaced_in(&self, dir: &Path) -> bool {
         let text = fs::read_to_string(dir.join(CREATED_FILE)).unwrap_or_default();
         let recorded = text.trim().split_once(' ').filter(|(uuid, _)| *uuid == self.uuid.to_string());
-        recorded.and_then(|(_, created)| created.parse().ok()).is_some_and(|created: u64| created != self.created_ns)
+        recorded.and_then(|(_, created)| created.parse().ok()).is_some_and(|created: u64| created > self.created_ns)
     }
 }
