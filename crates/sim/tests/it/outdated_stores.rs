@@ -1,5 +1,7 @@
 //! OSDs that start with an older store than they last had.
 
+use std::time::Duration;
+
 use serde_json::json;
 use sim::{Cluster, Plan, SimStore};
 
@@ -85,4 +87,17 @@ fn pgs_wait_for_an_outdated_store_that_has_their_newest_writes() {
     c.wait_pgs(&["down"]);
     c.start_osd(0);
     c.settle();
+}
+
+#[test]
+fn a_crash_before_the_commit_of_a_map_does_not_make_a_store_outdated() {
+    let mut c = cluster(4, 8);
+    c.world.hang_disk(c.osds[0], Duration::from_secs(10));
+    c.kill_osd(2);
+    c.run(5);
+    c.world.power_loss(c.osds[0]);
+    c.run(10);
+    c.start_all();
+    c.settle();
+    assert_eq!(c.world.osd(c.osds[0]).unwrap().reported_for_lost_writes(), [0; 0]);
 }

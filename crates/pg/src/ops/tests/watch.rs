@@ -282,3 +282,16 @@ fn an_object_has_no_more_watchers_than_recovery_can_send() {
     assert_eq!(r.run("o", watches(crate::ops::limits::WATCHERS_MAX + 1)), -EFBIG);
     assert_eq!(r.run("o", watches(100)), 0);
 }
+
+#[test]
+fn a_ping_postpones_the_next_deadline_only_when_the_old_one_has_come() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("")]), 0);
+    assert_eq!(r.run("o", vec![watch(10, watch_op::WATCH)]), 0);
+    let (old, later) = (r.watches.next_deadline().expect("it can expire"), Duration::from_secs(1));
+    r.now.mono += later;
+    assert_eq!(r.run("o", vec![watch(10, watch_op::PING)]), 0);
+    assert_eq!(r.watches.next_deadline(), Some(old), "finding the new one would take a scan of all watches");
+    r.now.mono = old;
+    assert_eq!((r.expired(), r.watches.next_deadline()), (vec![], Some(old + later)));
+}
