@@ -102,12 +102,23 @@ impl Mon {
                     }
                     quorum::Output::SnapshotWanted { to } => behind.push(to),
                     quorum::Output::EntriesLost { by, after, until } => self.report_lost_entries(by, until - after),
+                    quorum::Output::Diverged { leader, index } => self.stop_diverged(cx, leader, index),
                 }
             }
             // Now everything that was delivered is applied, as a snapshot requires.
             let Some(to) = behind.pop() else { break };
             self.send_snapshot(cx, to, !self.takes_parts(to));
         }
+    }
+
+    fn stop_diverged(&mut self, cx: &mut Cx, leader: MemberId, index: Index) {
+        let name = self.mon_place(leader).map_or_else(|| leader.to_string(), |place| place.name);
+        let text = format!(
+            "the leader, mon.{name}, has another change number {index} than this monitor has committed: a monitor was \
+             restored from an older copy, or rebuilt. Keep this store until all OSDs run with the other monitors; then move \
+             it away, and start this monitor with an empty one"
+        );
+        self.die(cx, &text);
     }
 
     fn report_lost_entries(&mut self, by: MemberId, lost: Index) {

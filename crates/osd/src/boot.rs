@@ -57,7 +57,7 @@ impl Osd {
             }
         }
         self.mon.set_fsid(self.setup.fsid);
-        self.mon.subscribe("osdmap", u64::from(self.epoch()) + 1, false);
+        self.mon.subscribe("osdmap", self.epoch().max(1).into(), false);
         self.mon.subscribe("monmap", 0, false);
         self.mon.subscribe("mgrmap", 0, false);
         self.mon.subscribe("config", 0, false);

@@ -31,6 +31,7 @@ mod counters;
 mod deferred;
 mod disk_latency;
 mod dispatch;
+mod forked_maps;
 mod fullness;
 mod heartbeat;
 mod inspect;
@@ -339,6 +340,7 @@ impl Osd {
             State::PreBoot => self.try_boot(cx),
             State::WaitingForHealthy => self.boot_if_healthy(cx),
             State::Booting { until, .. } if cx.now.mono >= until => {
+                self.warn_if_ahead_of_monitors(cx);
                 self.state = State::PreBoot;
                 self.try_boot(cx);
             }

@@ -33,9 +33,9 @@ impl Osd {
         }
     }
 
-    /// Asks the monitors for all maps after ours.
+    /// Asks the monitors for all maps after ours, and for ours to compare it ([`crate::forked_maps`]).
     pub(crate) fn request_next_maps(&mut self, cx: &mut Cx) {
-        self.request_maps_from(cx, u64::from(self.epoch()) + 1);
+        self.request_maps_from(cx, self.epoch().max(1).into());
     }
 
     fn request_maps_from(&mut self, cx: &mut Cx, epoch: u64) {
@@ -45,7 +45,7 @@ impl Osd {
 
     /// Maps from the monitors or from another OSD.
     pub(crate) fn new_maps(&mut self, cx: &mut Cx, m: &MOSDMap, from_mon: bool) {
-        if m.fsid != self.setup.fsid {
+        if m.fsid != self.setup.fsid || from_mon && self.stop_if_forked(cx, m) {
             return;
         }
         if from_mon {
@@ -82,7 +82,8 @@ impl Osd {
         self.cluster_maps.full_requested = false;
         self.notice_outdated_store(cx, &mut added.txn);
         self.mon_requests.maps_stored = Some(self.submit_own(cx, added.txn));
-        self.mon.sub_got("osdmap", self.epoch().into());
+        // The next session begins with our newest map again.
+        self.mon.sub_got("osdmap", (self.epoch() - 1).into());
         self.heartbeat_peers_changed = true;
         // Must precede anything that PGs send under the new maps, which would be lost with an old session.
         self.close_sessions_with_down_osds(cx, &added.maps);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::log::EntryLog;
-use super::{Persist, Raft, Snapshot};
+use super::{Output, Persist, Raft, Snapshot};
 use crate::entry::{Entry, Index, MemberId, SnapshotMeta, Term};
 use crate::message::{Body, Round};
 
@@ -26,7 +26,12 @@ impl Raft {
         }
         self.note_leader(from);
         let (prev_index, prev_term) = prev;
-        // Every leader has what is committed here, so that needs no comparison.
+        let theirs = std::iter::once(prev).chain(entries.iter().map(|e| (e.index, e.term)));
+        let mut committed = theirs.take_while(|(index, _)| *index <= self.commit);
+        if let Some((index, _)) = committed.find(|(index, term)| self.log.term_at(*index).is_some_and(|t| t != *term)) {
+            return self.out.push_back(Output::Diverged { leader: from, index });
+        }
+        // Every leader has what is committed here, so that counts even if it has left the log.
         let agrees = prev_index <= self.commit || self.log.term_at(prev_index) == Some(prev_term);
         if !agrees {
             let hint = self.log.last_index_of_term(prev_index - 1, prev_term).max(self.commit);

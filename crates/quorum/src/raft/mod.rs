@@ -113,6 +113,12 @@ pub enum Output {
         after: Index,
         until: Index,
     },
+    /// The leader has another entry than the one that is committed here: it was elected by members that had lost entries.
+    /// This member cannot follow it.
+    Diverged {
+        leader: MemberId,
+        index: Index,
+    },
 }
 
 /// What was loaded from a store (see [`crate::disk::load`]).

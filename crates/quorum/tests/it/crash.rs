@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use os::{Coll, MemStore, Transaction, TxOp};
-use quorum::{Entry, Index, Output, Payload, Raft, Restored, Setup, Timing, disk};
+use quorum::{Body, Entry, Index, Message, Output, Payload, Raft, Restored, Setup, Timing, disk};
 
 /// All transactions of a run, and the number of them before each entry was delivered.
 #[derive(Default)]
@@ -128,4 +128,26 @@ fn a_corrupt_log_is_refused() {
     txn.push(TxOp::OmapSet { coll: Coll::Meta, oid: disk::object(), keys });
     store.apply(&txn).unwrap();
     assert!(matches!(disk::load(&store), Err(disk::LoadError::Decode { .. })));
+}
+
+#[test]
+fn a_member_does_not_follow_a_leader_that_contradicts_what_it_has_committed() {
+    let mut run = Run::new();
+    let mut log = single(Restored::default(), 0);
+    log.campaign();
+    run.drive(&mut log);
+    proposals(&mut run, &mut log, 3);
+    let (index, term) = (log.committed_index(), log.term() + 1);
+    let entries = vec![Entry { term, index, payload: Payload::Noop }];
+    let body = Body::Append {
+        round: Default::default(),
+        prev_index: index - 1,
+        prev_term: log.term(),
+        commit: index,
+        entries,
+    };
+    log.step(Message { from: 8, term, body });
+    let outputs: Vec<Output> = std::iter::from_fn(|| log.poll()).collect();
+    assert!(matches!(outputs.last(), Some(Output::Diverged { leader: 8, .. })), "{outputs:?}");
+    assert!(!outputs.iter().any(|output| matches!(output, Output::Send { .. })), "it confirms nothing");
 }

@@ -252,7 +252,9 @@ impl Cluster {
                 Output::Committed(entry) => self.note_delivered(id, entry),
                 Output::Leading { .. } | Output::Following { .. } => {}
                 Output::SnapshotWanted { .. } => unreachable!("nothing is cut off here"),
-                Output::EntriesLost { .. } => unreachable!("disks lose nothing that was confirmed"),
+                Output::EntriesLost { .. } | Output::Diverged { .. } => {
+                    unreachable!("disks lose nothing that was confirmed")
+                }
             }
         }
     }

@@ -435,6 +435,7 @@ impl Net {
                     Some(noticed) => *noticed = true,
                     None => assert!(self.skip_disk_wait, "member.{by} has lost nothing"),
                 },
+                Output::Diverged { index, .. } => panic!("member.{id} has another entry {index} than its leader"),
                 Output::SnapshotWanted { to } => {
                     let m = self.member(id);
                     let data = to_bytes(&m.applied, 0);
