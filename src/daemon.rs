@@ -456,10 +456,12 @@ fn open_store(
     match Superblock::read(&path) {
         Ok(superblock) => osd_folder::check_owner(dir, owner, &superblock)?,
         Err(SuperblockError::Missing) => {
+            osd_folder::check_mounted(&dir.data(owner))?;
             make_store(&path, uuid, size, owner, common.fsid, founders).map_err(explain)?;
         }
         Err(e) => return Err(explain(e.into())),
     }
+    osd_folder::remember_mount(&dir.data(owner));
     let mut options = store::Options { discard: discards(common)?, ..store::Options::default() };
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;

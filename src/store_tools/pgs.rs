@@ -133,6 +133,7 @@ pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
         cli::say!("nothing was removed; use --yes to remove this copy");
         return Ok(0);
     }
+    commit(&store, &offline.record_loss()).map_err(anyhow::Error::msg)?;
     let removed = export_import::remove_pg(id, &store, &mut |txn| commit(&store, &txn))?;
     store.close()?;
     cli::say!("removed PG {pgid} with {removed} objects from osd.{whoami}");

@@ -96,6 +96,24 @@ def an_incomplete_pg_comes_back_from_a_copy_on_an_osd_that_does_not_start(t):
 
 
 @test
+def a_removed_copy_does_not_stand_in_for_the_other_one_with_the_newest_writes(t):
+    with Lab(t.binary) as c:
+        c.pool('p', pgs=1)
+        c.put('p', 'o', b'old')
+        pgid, _ = c.where('p', 'o')
+        c.stop('osd.2')
+        c.put('p', 'o', b'new')
+        c.stop('osd.0')
+        c.store('remove-pg', 0, pgid, '--yes')
+        c.stop('osd.1')
+        c.start('osd.0')
+        c.start('osd.2')
+        c.wait('the PG to be down', lambda: 'down' in c.pg_state(pgid))
+        c.start('osd.1')
+        assert c.get('p', 'o') == b'new'
+
+
+@test
 def a_pg_that_was_split_after_its_export_comes_back_with_all_its_parts(t):
     with Lab(t.binary) as c, tempfile.TemporaryDirectory() as d:
         c.pool('p', pgs=1, size=2, min_size=1)

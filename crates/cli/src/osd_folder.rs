@@ -84,6 +84,43 @@ pub fn check_owner(dir: &ClusterDir, daemon: &Daemon, superblock: &Superblock) -
     Ok(())
 }
 
+/// Says that a daemon's `store` was a mount point when it was last opened.
+const MOUNT_MARK: &str = "store.mounted";
+
+fn is_mount_point(folder: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let [own, parent] = [folder, &folder.join("..")].map(|path| std::fs::metadata(path).ok().map(|meta| meta.dev()));
+    own != parent
+}
+
+/// To be called when the store in a daemon's folder is complete. Without the mark, a missing mount goes unnoticed, which is
+/// no reason not to start.
+pub fn remember_mount(data: &Path) {
+    let (mark, store) = (data.join(MOUNT_MARK), data.join("store"));
+    let _ = match (store.is_dir() && is_mount_point(&store), mark.exists()) {
+        (true, false) => crate::dir::write_file(&mark, "").ok(),
+        (false, true) => std::fs::remove_file(&mark).ok(),
+        _ => None,
+    };
+}
+
+/// To be called before an empty store is made in a daemon's folder.
+///
+/// # Errors
+/// If its last one is on a file system that is not mounted now.
+pub fn check_mounted(data: &Path) -> Result<()> {
+    let store = data.join("store");
+    if data.join(MOUNT_MARK).exists() && store.is_dir() && !is_mount_point(&store) {
+        bail!(
+            "nothing is mounted on {}, which had a file system of its own: mount it; only if that is lost, delete {} to begin \
+             an empty store",
+            store.display(),
+            data.join(MOUNT_MARK).display()
+        );
+    }
+    Ok(())
+}
+
 const UNREADABLE: &str = "cannot be read or written";
 const IF_LOST: &str = "if its disk is lost";
 
@@ -218,6 +255,23 @@ fn owner(folder: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_empty_store_is_made_where_a_mount_is_missing() {
+        let data = std::env::temp_dir().join(format!("spirula-mount-{}", std::process::id()));
+        std::fs::create_dir_all(&data).unwrap();
+        std::os::unix::fs::symlink("/proc", data.join("store")).unwrap();
+        remember_mount(&data);
+        let mounted = check_mounted(&data).is_ok();
+        std::fs::remove_file(data.join("store")).unwrap();
+        std::fs::create_dir(data.join("store")).unwrap();
+        let missing = check_mounted(&data).is_ok();
+        // The store was copied there.
+        remember_mount(&data);
+        let moved = check_mounted(&data).is_ok();
+        std::fs::remove_dir_all(&data).unwrap();
+        assert_eq!([mounted, missing, moved], [true, false, true]);
+    }
 
     #[test]
     fn the_commands_for_a_new_store_on_raw_devices_are_complete_and_fit_the_kind_of_cluster() {

@@ -97,6 +97,10 @@ fn rebuild_superblock(store: &dyn ObjectRead, osd_fsid: Uuid) -> Option<OsdSuper
     Some(OsdSuperblock { oldest_map, newest_map, current_epoch: newest_map, ..new })
 }
 
+pub(crate) fn write_superblock(superblock: &OsdSuperblock, txn: &mut Transaction) {
+    write_whole(txn, superblock_object(), to_bytes(superblock, features::ALL));
+}
+
 pub(crate) fn write_whole(txn: &mut Transaction, oid: GHObject, data: Bytes) {
     txn.push(TxOp::Truncate { coll: Coll::Meta, oid: oid.clone(), size: 0 });
     txn.push(TxOp::Write { coll: Coll::Meta, oid, off: 0, data, fadvise: 0 });
@@ -142,7 +146,7 @@ impl Maps {
     }
 
     pub fn write_superblock(&self, txn: &mut Transaction) {
-        write_whole(txn, superblock_object(), to_bytes(&self.superblock, features::ALL));
+        write_superblock(&self.superblock, txn);
     }
 
     /// The number of encoded maps in memory, and their size.

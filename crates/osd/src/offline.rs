@@ -12,7 +12,7 @@ use pg::Pg;
 use pg::export_import::{self, Head};
 use types::{Epoch, PgId, SpgId};
 
-use crate::maps::{MapError, Maps, decode_map, full_object, read_full, write_whole};
+use crate::maps::{MapError, Maps, decode_map, full_object, read_full, write_superblock, write_whole};
 
 /// A stopped OSD.
 pub struct Offline<'a> {
@@ -91,6 +91,14 @@ impl<'a> Offline<'a> {
             false => MapError::Unused,
         })?;
         Ok(Self { store, map: maps.current().clone(), superblock: maps.superblock })
+    }
+
+    /// To be committed before a copy of a PG is removed. The OSD then tells the monitors that it has lost data, so that PGs
+    /// do not take it for a survivor of the time in which it had that copy ([`crate::outdated_store`]).
+    pub fn record_loss(&self) -> Transaction {
+        let mut txn = Transaction::new();
+        write_superblock(&OsdSuperblock { mounted: 0, ..self.superblock.clone() }, &mut txn);
+        txn
     }
 
     /// The head of the export of a PG ([`export_import::export`]).

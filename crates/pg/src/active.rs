@@ -96,6 +96,7 @@ impl Primary {
     pub(crate) fn activate(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let activation = pg.map.epoch;
         if pg.enough_members() {
+            pg.report_lost_intervals(env);
             // Only if writes can follow: a later peering must then find a member of this interval.
             pg.info.last_epoch_started = activation;
             pg.info.last_interval_started = pg.info.history.same_interval_since;

@@ -6,7 +6,10 @@
 //!
 //! A false alarm would cost a good disk, so doubtful cases are not reported. Nothing is stored or sent, so a loss also
 //! goes unnoticed if all copies restart together, or if the OSD that lost the writes returns as the PG's primary.
+//!
+//! It also tells the operator when a PG goes on although no copy of some interval is left.
 
+use node::Level;
 use osdmap::OsdMap;
 use types::{EVersion, Epoch, OsdId, PgInfo};
 
@@ -48,6 +51,24 @@ impl Pg {
 }
 
 impl PgCopy {
+    /// To be called before the PG goes active. Reports if that gives up an interval of which no member has its copy any more.
+    pub(crate) fn report_lost_intervals(&self, env: &mut Env) {
+        let started = self.info.last_epoch_started.max(self.info.history.last_epoch_started);
+        let is_lost = |osd: OsdId, since: Epoch| !self.map.exists(osd) || self.map.info(osd).lost_at > since;
+        let mut later = self.past.mayberw_back_to(started).filter(|i| i.first > started && !i.acting.is_empty());
+        let Some(lost) = later.find(|i| i.acting.iter().all(|shard| is_lost(shard.osd, i.first))) else { return };
+        let osds: Vec<String> = lost.acting.iter().map(|shard| format!("osd.{}", shard.osd)).collect();
+        let text = format!(
+            "pg {} goes on without any writes of epochs {} to {}: all OSDs that served it then ({}) were removed, declared \
+             lost, or started without their copy",
+            self.id.pgid,
+            lost.first,
+            lost.last,
+            osds.join(", ")
+        );
+        env.cluster_log(Level::Error, text);
+    }
+
     /// Reports an OSD whose info, sent since it last came up, lacks writes that it had confirmed before.
     pub(crate) fn check_confirmed(&mut self, env: &mut Env, osd: OsdId, info: &PgInfo) {
         let up_from = self.map.up_from(osd);

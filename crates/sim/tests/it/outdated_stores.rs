@@ -101,3 +101,48 @@ fn a_crash_before_the_commit_of_a_map_does_not_make_a_store_outdated() {
     c.settle();
     assert_eq!(c.world.osd(c.osds[0]).unwrap().reported_for_lost_writes(), [0; 0]);
 }
+
+#[test]
+fn osds_do_not_follow_a_monitor_that_was_restored_from_an_older_copy() {
+    for osds_restart in [false, true] {
+        let mut c = cluster(5, 8);
+        c.load(false);
+        let backup = c.world.snapshot_disk(c.mons[0]);
+        let change_maps = |c: &mut Cluster| {
+            for prefix in ["osd set", "osd unset"].repeat(3) {
+                c.command(&json!({"prefix": prefix, "key": "noscrub"}));
+            }
+            c.run(5);
+        };
+        change_maps(&mut c);
+        c.world.crash(c.mons[0]);
+        c.world.replace_disk(c.mons[0], backup);
+        if osds_restart {
+            (0..3).for_each(|n| c.kill_osd(n));
+        }
+        c.world.check_nothing();
+        c.world.trace.allowed_error = Some("restored from an older copy");
+        c.start_all();
+        c.run(15);
+        change_maps(&mut c);
+        assert!(c.osds.iter().all(|osd| !c.world.is_up(*osd)), "{}", c.report());
+    }
+}
+
+#[test]
+fn the_cluster_log_says_when_a_pg_goes_on_without_its_newest_writes() {
+    let mut c = cluster(6, 1);
+    c.kill_osd(2);
+    c.more_writes(20);
+    c.load(false);
+    c.world.check_nothing();
+    for n in [0, 1] {
+        c.kill_osd(n);
+        c.wipe_osd(n);
+    }
+    c.start_all();
+    c.run(60);
+    let log = c.command(&json!({"prefix": "log last", "num": 100})).data;
+    let log = String::from_utf8_lossy(&log);
+    assert!(log.contains("goes on without any writes of epochs") && log.contains("(osd.0, osd.1)"), "{log}");
+}
