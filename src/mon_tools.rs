@@ -1,6 +1,5 @@
 //! `spirula mon rebuild`: rebuilds a monitor's store from the maps on the OSDs.
 
-use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use cli::args::MonCommand;
 use cli::dir::{ClusterDir, Daemon, write_file};
 use cli::{conf, keyrings, lock, process};
-use mon::rebuild::{Found, Identity, LOST, rebuild};
+use mon::rebuild::{Fork, Found, Identity, LOST, rebuild};
 use os::{Coll, ObjectRead};
 use store::{Options, Store};
 use types::{Epoch, GHObject, UTime};
@@ -35,7 +34,15 @@ pub fn run(command: &MonCommand) -> Result<i32> {
     let mut found = Found::default();
     for osd in from_osds {
         let before = found.full.len();
-        collect(osd, &mut found).with_context(|| format!("cannot read maps from {}", osd.display()))?;
+        let maps = collect(osd).with_context(|| format!("cannot read maps from {}", osd.display()))?;
+        if let Err(Fork { epoch, modified: [others, its] }) = found.add(maps) {
+            bail!(
+                "map {epoch} of {} was made at {its}, but that of the OSDs named before it at {others}: those with the later one \
+                 have run with monitors that had lost maps. Name only the OSDs of one kind, usually those with the earlier \
+                 map; nothing was changed",
+                osd.display()
+            );
+        }
         cli::say!("{}: {} new maps", osd.display(), found.full.len() - before);
     }
     let (fsid, addrs) = daemon::mon_identity(&dir, &daemon)?;
@@ -106,7 +113,8 @@ fn check_no_majority(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
 }
 
 /// Reads all maps in an OSD's store.
-fn collect(osd: &Path, found: &mut Found) -> Result<()> {
+fn collect(osd: &Path) -> Result<Found> {
+    let mut found = Found::default();
     let dir: PathBuf = store_dir(osd)?;
     let store = Store::open_read_only(&dir, Options::default()).map_err(|e| cannot_open(&dir, e))?;
     let reader = store.reader();
@@ -122,7 +130,7 @@ fn collect(osd: &Path, found: &mut Found) -> Result<()> {
                 _ => continue,
             };
             match reader.read(Coll::Meta, &oid, 0, u64::MAX) {
-                Ok(bytes) => add(maps, epoch, bytes),
+                Ok(bytes) => maps.extend(bytes.filter(|bytes| !bytes.is_empty()).map(|bytes| (epoch, bytes))),
                 Err(e) => {
                     cli::complain!("{}: cannot read {name}: {e}", osd.display());
                     found.unreadable.insert(epoch);
@@ -131,11 +139,5 @@ fn collect(osd: &Path, found: &mut Found) -> Result<()> {
         }
         from = next;
     }
-    Ok(())
-}
-
-fn add<B: AsRef<[u8]>>(maps: &mut BTreeMap<Epoch, B>, epoch: Epoch, bytes: Option<B>) {
-    if let Some(bytes) = bytes.filter(|b| !b.as_ref().is_empty()) {
-        maps.entry(epoch).or_insert(bytes);
-    }
+    Ok(found)
 }

@@ -110,6 +110,9 @@ pub fn remember_mount(data: &Path) {
 /// If its last one is on a file system that is not mounted now.
 pub fn check_mounted(data: &Path) -> Result<()> {
     let store = data.join("store");
+    if let Some(to) = std::fs::read_link(&store).ok().filter(|_| !store.exists()) {
+        bail!("{} leads to {}, which does not exist: mount its file system", store.display(), to.display());
+    }
     if data.join(MOUNT_MARK).exists() && store.is_dir() && !is_mount_point(&store) {
         bail!(
             "nothing is mounted on {}, which had a file system of its own: mount it; only if that is lost, delete {} to begin \

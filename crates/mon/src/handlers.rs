@@ -33,6 +33,7 @@ pub fn changes_state(msg: &Message) -> bool {
             | Body::MLog(_)
             | Body::MOSDBoot(_)
             | Body::MOSDAlive(_)
+            | Body::MOSDBeacon(_)
             | Body::MOSDFailure(_)
             | Body::MOSDMarkMeDown(_)
             | Body::MOSDPGTemp(_)

@@ -38,7 +38,36 @@ pub struct Found {
     pub unreadable: BTreeSet<Epoch>,
 }
 
+/// Two OSDs have different maps under one epoch, so one of them has followed monitors that had lost maps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fork {
+    pub epoch: Epoch,
+    /// When the map was made that had been found before, and when the other one.
+    pub modified: [UTime; 2],
+}
+
 impl Found {
+    /// Adds the maps of another OSD.
+    ///
+    /// # Errors
+    /// The first epoch in which they contradict these. Nothing is added then.
+    pub fn add(&mut self, other: Self) -> Result<(), Fork> {
+        for (&epoch, theirs) in &other.full {
+            // Versions may encode the same map differently.
+            let Some(ours) = self.full.get(&epoch).filter(|ours| *ours != theirs) else { continue };
+            if let [Ok(ours), Ok(theirs)] = [ours, theirs].map(|map| decode::<OsdMap>(epoch, map))
+                && ours.modified != theirs.modified
+            {
+                return Err(Fork { epoch, modified: [ours.modified, theirs.modified] });
+            }
+        }
+        for (known, more) in [(&mut self.full, other.full), (&mut self.inc, other.inc)] {
+            more.into_iter().for_each(|(epoch, map)| _ = known.entry(epoch).or_insert(map));
+        }
+        self.unreadable.extend(other.unreadable);
+        Ok(())
+    }
+
     /// With the unreadable maps that can be made from the others.
     fn completed(mut self) -> Self {
         for &epoch in &self.unreadable {
@@ -202,6 +231,18 @@ mod tests {
         assert_eq!(rebuild(&maps, &who()).expect("it can be made").0, (2, 3));
         maps.full.clear();
         assert_eq!(rebuild(&maps, &who()), Err(RebuildError::NoMap));
+    }
+
+    #[test]
+    fn maps_of_two_histories_are_not_mixed() {
+        let (mut ours, mut theirs) = (found(), found());
+        ours.full.remove(&3);
+        let mut map: OsdMap = decode(2, &theirs.full[&2]).expect("a map");
+        map.modified.sec += 1;
+        theirs.full.insert(2, map.encode_canonical());
+        assert!(matches!(ours.add(theirs), Err(Fork { epoch: 2, .. })));
+        assert_eq!(ours.full.len(), 2);
+        assert_eq!((ours.add(found()), ours.full.len()), (Ok(()), 3));
     }
 
     #[test]

@@ -12,8 +12,9 @@ use crate::Osd;
 use crate::context::Cx;
 use crate::maps::decode_map;
 
-const CAUSE: &str = "they were restored from an older copy, or rebuilt without this OSD. Keep its store as it is, and \
-    rebuild the monitors from the OSDs (`spirula mon rebuild --help`)";
+/// `explain` looks for its beginning.
+const CAUSE: &str =
+    "they were restored from an older copy, or rebuilt without this OSD; `spirula explain` says what helps";
 
 /// When the message's map of this epoch was made.
 fn modified(m: &MOSDMap, epoch: Epoch) -> Option<UTime> {

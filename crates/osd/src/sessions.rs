@@ -37,6 +37,8 @@ impl Osd {
             self.heartbeats.report_again();
             self.request_up_thru(cx);
             self.send_pg_temp(cx);
+            // Its epoch shows monitors that they have lost maps.
+            self.send_beacon(cx);
             self.resend_merges(cx);
             self.resend_created(cx);
             self.cluster_log.resend();

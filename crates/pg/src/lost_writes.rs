@@ -59,7 +59,7 @@ impl PgCopy {
         let Some(lost) = later.find(|i| i.acting.iter().all(|shard| is_lost(shard.osd, i.first))) else { return };
         let osds: Vec<String> = lost.acting.iter().map(|shard| format!("osd.{}", shard.osd)).collect();
         let text = format!(
-            "pg {} goes on without any writes of epochs {} to {}: all OSDs that served it then ({}) were removed, declared \
+            "pg {} has lost the writes of epochs {} to {}, if it took any: all OSDs that served it then ({}) were removed, declared \
              lost, or started without their copy",
             self.id.pgid,
             lost.first,

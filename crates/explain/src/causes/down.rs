@@ -31,7 +31,8 @@ pub(super) fn finding(f: &Facts, blocking: Vec<OsdId>, pgs: Vec<PgId>) -> Findin
         false => format!("{who} may hold acknowledged writes that no other OSD has, and {are} down"),
     };
     let sentence = format!("{} {} down: {reason}.", words::pgs(&pgs), words::is(pgs.len()));
-    let mut evidence: Vec<String> = pgs.iter().filter_map(|id| served_by_missing_osds(f, *id)).take(3).collect();
+    let mut evidence: Vec<String> =
+        pgs.iter().filter_map(|id| served_by_missing_osds(f, *id, &blocking)).take(3).collect();
     evidence.extend(blocking.iter().map(|osd| downtime(f, *osd)));
     let mut advice = start_osds(f, &blocking, "the PG then recovers and resumes I/O by itself");
     advice.extend(blocking.iter().take(3).map(|osd| declare_lost(f, *osd, &blocking, &pgs)));
@@ -58,10 +59,11 @@ pub(super) fn finding(f: &Facts, blocking: Vec<OsdId>, pgs: Vec<PgId>) -> Findin
 }
 
 /// The last interval in which the PG was served only by OSDs that are down now, or have lost their data.
-fn served_by_missing_osds(f: &Facts, id: PgId) -> Option<String> {
+fn served_by_missing_osds(f: &Facts, id: PgId, blocking: &[OsdId]) -> Option<String> {
     let past = &f.queries.get(&id)?.past;
     let is_missing = |osd: &OsdId, since| !f.is_up(*osd) || f.osds.get(osd).is_some_and(|o| o.lost_at > since);
-    let missing = past.iter().rfind(|i| !i.acting.is_empty() && i.acting.iter().all(|osd| is_missing(osd, i.first)))?;
+    let blocks = |acting: &[OsdId]| acting.iter().any(|osd| blocking.is_empty() || blocking.contains(osd));
+    let missing = past.iter().rfind(|i| blocks(&i.acting) && i.acting.iter().all(|osd| is_missing(osd, i.first)))?;
     let osds = words::osds(&missing.acting);
     let served = format!("only {osds} served PG {id} in epochs {} to {}", missing.first, missing.last);
     let running: Vec<OsdId> = missing.acting.iter().copied().filter(|osd| f.is_up(*osd)).collect();

@@ -21,6 +21,7 @@ mod no_redundancy;
 mod not_answering;
 mod osd_down;
 mod other;
+mod outdated_monitors;
 mod peering;
 mod pg_limit;
 mod repairs;
@@ -48,6 +49,7 @@ type Cause = fn(&Facts, &mut Vec<Finding>);
 /// In the order in which equally bad findings are printed. `osd_down` and `other` consider what those before them have found.
 const CAUSES: &[Cause] = &[
     mons::find,
+    outdated_monitors::find,
     unfound::find,
     inconsistent::find,
     snaptrim_error::find,

@@ -139,6 +139,8 @@ pub struct Facts {
     pub slow: SortedMap<OsdId, Vec<SlowOp>>,
     /// The cluster log: (seconds since 1970, message).
     pub log: Vec<(u64, String)>,
+    /// Its errors, which reach further back.
+    pub errors: Vec<(u64, String)>,
     /// Why the stores of OSDs failed last, and when.
     pub store_errors: SortedMap<OsdId, (u64, String)>,
     /// Since when the disks of OSDs hang.
@@ -177,14 +179,14 @@ impl Facts {
         }
         f.find_unmapped_pgs();
         f.log = log_lines(of("log last"));
-        let errors = log_lines(of("log errors"));
+        f.errors = log_lines(of("log errors"));
         f.store_errors = f
             .log
             .iter()
-            .chain(&errors)
+            .chain(&f.errors)
             .filter_map(|(at, line)| store_error(line).map(|(osd, why)| (osd, (*at, why))))
             .collect();
-        f.hanging_disks = hanging_disks(errors.iter().chain(&f.log).collect());
+        f.hanging_disks = hanging_disks(f.errors.iter().chain(&f.log).collect());
         let versions = of("versions")["overall"].as_object();
         f.spirula = versions.is_some_and(|all| all.keys().any(|v| v.contains("spirula")));
         // What `ceph.conf` sets has priority.

@@ -19,8 +19,6 @@ enum BootCheck {
     /// The message is older than the map that last marked the OSD up.
     IsLate,
     Refused(String),
-    /// It has maps that the monitors have lost.
-    IsAhead,
     /// An earlier instance is up, and has to be marked down first.
     ReplacesOther,
     Accepted,
@@ -59,18 +57,12 @@ impl Mon {
         if !session.peer.name.is_osd() || i64::from(osd) != session.peer.name.num || osd < 0 {
             return Handled::Done;
         }
+        if m.sb.cluster_fsid == self.setup.fsid && self.refuse_if_ahead(cx, conn, osd, m.sb.current_epoch) {
+            return Handled::Done;
+        }
         match self.check_boot(osd, &addrs, &m) {
             BootCheck::IsUp | BootCheck::IsLate => self.send_maps(cx, conn, m.sb.current_epoch.saturating_add(1)),
             BootCheck::Refused(why) => cx.log(Level::Info, format!("osd.{osd} may not boot: {why}")),
-            BootCheck::IsAhead => {
-                let (theirs, ours) = (m.sb.current_epoch, self.state.osdmap.epoch);
-                let text = format!(
-                    "osd.{osd} may not boot: it has map {theirs}, but the monitors only {ours}. They were restored from an \
-                     older copy, or rebuilt without it: rebuild them from the OSDs (`spirula mon rebuild --help`)"
-                );
-                self.pending.clog(ClogLevel::Error, text);
-                self.send_maps(cx, conn, ours);
-            }
             BootCheck::ReplacesOther => {
                 self.map().mark_down(cx.now.wall, osd);
                 return Handled::Retry(messages::Message { tid, ..(*m).into() });
@@ -84,9 +76,6 @@ impl Mon {
         let map = self.state.osdmap.clone();
         if m.sb.cluster_fsid != self.setup.fsid {
             return BootCheck::Refused(format!("it belongs to cluster {}", m.sb.cluster_fsid));
-        }
-        if m.sb.current_epoch > map.epoch {
-            return BootCheck::IsAhead;
         }
         if !self.is_valid_osd(osd) {
             return BootCheck::Refused("its id is above mon_max_osd".to_owned());

@@ -227,6 +227,11 @@ impl Mon {
     }
 
     pub(super) fn osd_beacon(&mut self, cx: &mut Cx, conn: ConnId, m: &MOSDBeacon) {
+        let name = self.sessions.get(conn).map(|session| session.peer.name).filter(|name| name.is_osd());
+        let Some(sender) = name.and_then(|name| OsdId::try_from(name.num).ok()) else { return };
+        if self.refuse_if_ahead(cx, conn, sender, m.paxos.version.try_into().unwrap_or(0)) {
+            return;
+        }
         if let Some(osd) = self.reporter(conn) {
             self.osd.beacon(cx.now, osd, m.osd_beacon_report_interval);
             self.osd.clean_epochs.report(osd, m);

@@ -22,6 +22,7 @@ mod balance;
 mod boot;
 mod expiry;
 mod failure;
+mod lost_maps;
 mod pending_map;
 mod pg_num;
 mod pools;
@@ -41,6 +42,8 @@ pub struct OsdService {
     last_heard: SortedMap<OsdId, Duration>,
     /// OSDs that have lost a session with the monitor or the manager since they came up.
     disconnected: SortedSet<OsdId>,
+    /// OSDs that were reported for having newer maps than the monitors.
+    ahead: SortedSet<OsdId>,
     /// The time of the last input.
     last_input: Duration,
     /// Until when no OSD is marked down, because its messages may not have been read yet.

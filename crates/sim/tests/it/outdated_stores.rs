@@ -123,7 +123,9 @@ fn osds_do_not_follow_a_monitor_that_was_restored_from_an_older_copy() {
         c.world.check_nothing();
         c.world.trace.allowed_error = Some("restored from an older copy");
         c.start_all();
-        c.run(15);
+        c.run(4);
+        let stat = c.command(&json!({"prefix": "osd stat"})).data;
+        assert!(String::from_utf8_lossy(&stat).contains(" 0 up"), "{stat:?}");
         change_maps(&mut c);
         assert!(c.osds.iter().all(|osd| !c.world.is_up(*osd)), "{}", c.report());
     }
@@ -144,5 +146,5 @@ fn the_cluster_log_says_when_a_pg_goes_on_without_its_newest_writes() {
     c.run(60);
     let log = c.command(&json!({"prefix": "log last", "num": 100})).data;
     let log = String::from_utf8_lossy(&log);
-    assert!(log.contains("goes on without any writes of epochs") && log.contains("(osd.0, osd.1)"), "{log}");
+    assert!(log.contains("has lost the writes of epochs") && log.contains("(osd.0, osd.1)"), "{log}");
 }
