@@ -22,7 +22,9 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
     if osd.join("store/superblock").exists() {
         bail!("{daemon} has a store in {0}/store: move that away first; nothing was changed", osd.display());
     }
-    let linked = |link| Some((link, store::identify(&osd.join(link))?));
+    // After a boot, a link may lead to the disk of another OSD.
+    let is_its = |found: &store::Identity| found.meta.get("daemon") == Some(&daemon.to_string());
+    let linked = |link| Some((link, store::identify(&osd.join(link)).filter(is_its)?));
     if let Some((link, found)) = [Role::Block.link(), cli::disk::LAST_BLOCK].into_iter().find_map(linked) {
         bail!(
             "{0}/{link} leads to {found}; nothing was changed; if no PG needs its data, erase its devices with `spirula store \

@@ -27,8 +27,8 @@ impl Osd {
         maps.write_superblock(txn);
         let text = format!(
             "osd.{me} has lost writes that it had confirmed: its store ends at epoch {stored}, but it had reached epoch {}. \
-             Its PGs take their state from the other copies, and wait for those if necessary. An older copy of its disk was put in its \
-             place, or the disk or its controller ignores flushes",
+             Its PGs take their state from the other copies, and wait for those if necessary. An older copy of its disk was \
+             put in its place, or the disk or its controller ignores flushes",
             info.up_thru
         );
         cx.log(node::Level::Warn, text.clone());
