@@ -23,7 +23,8 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
         bail!("{daemon} has a store in {0}/store: move that away first; nothing was changed", osd.display());
     }
     // After a boot, a link may lead to the disk of another OSD.
-    let is_its = |found: &store::Identity| found.meta.get("daemon") == Some(&daemon.to_string());
+    let uuid = std::fs::read_to_string(osd.join("uuid")).unwrap_or_default();
+    let is_its = |found: &store::Identity| found.uuid.to_string() == uuid.trim();
     let linked = |link| Some((link, store::identify(&osd.join(link)).filter(is_its)?));
     if let Some((link, found)) = [Role::Block.link(), cli::disk::LAST_BLOCK].into_iter().find_map(linked) {
         bail!(

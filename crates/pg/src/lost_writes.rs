@@ -5,7 +5,8 @@
 //! compares that with the first info that a member sends after a restart.
 //!
 //! A false alarm would cost a good disk, so doubtful cases are not reported. Nothing is stored or sent, so a loss also
-//! goes unnoticed if all copies restart together, or if the OSD that lost the writes returns as the PG's primary.
+//! goes unnoticed if all copies restart together, or if the OSD that lost the writes returns as the PG's primary,
+//! unless it has lost maps as well (`osd::outdated_store`).
 //!
 //! It also tells the operator when a PG goes on although no copy of some interval is left.
 

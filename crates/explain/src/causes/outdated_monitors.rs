@@ -26,8 +26,9 @@ pub fn find(f: &Facts, found: &mut Vec<Finding>) {
     }
     let who = words::osds(&osds);
     let rebuild = format!(
-        "makes a new monitor: first stop all daemons and move the monitors' folders away, and name only {who} and OSDs that \
-         have not run since. If you have rebuilt the monitors already and all PGs are active, give {who} an empty store instead"
+        "makes a new monitor: first stop all daemons and move the monitors' folders away. Name {who} and every other OSD that \
+         has not come up with the present monitors. Not needed if you have just rebuilt them in order to leave out {who}; \
+         then start with empty stores there, and keep the old ones until you have checked your data"
     );
     let loses = "what was written since the monitors were restored or rebuilt may be lost";
     let command = Command::manual("spirula mon rebuild --from-osds FOLDER…");

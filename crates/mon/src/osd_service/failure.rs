@@ -147,7 +147,7 @@ impl Mon {
     }
 
     /// Whether the instance that is up has a session with this monitor or the manager.
-    fn is_connected(&self, osd: OsdId) -> bool {
+    pub(super) fn is_connected(&self, osd: OsdId) -> bool {
         let (name, addrs) = (types::EntityName::osd(osd), self.state.osdmap.addrs(osd));
         let here = self.sessions.iter().any(|(_, s)| s.peer.name == name && s.peer.addrs == addrs);
         here || self.mgr.is_connected(osd, &addrs)

@@ -42,8 +42,8 @@ pub struct OsdService {
     last_heard: SortedMap<OsdId, Duration>,
     /// OSDs that have lost a session with the monitor or the manager since they came up.
     disconnected: SortedSet<OsdId>,
-    /// OSDs that were reported for having newer maps than the monitors.
-    ahead: SortedSet<OsdId>,
+    /// When OSDs were last reported for having newer maps than the monitors.
+    reported_ahead: SortedMap<OsdId, Duration>,
     /// The time of the last input.
     last_input: Duration,
     /// Until when no OSD is marked down, because its messages may not have been read yet.
