@@ -1,8 +1,8 @@
 //! Giving up unfound objects, on an operator's command: `pg ID mark_unfound_lost revert|delete`.
 //!
-//! Each object gets a write of its own: the log says that it is deleted, or that it is reverted to its newest known copy, at
-//! a new version. That write carries no data; recovery brings every member there, as after any write that a member missed
-//! (Ceph: `mark_all_unfound_lost`).
+//! Each object gets an entry in the log, which says that it is deleted, or that it is reverted to its newest known copy, at a
+//! new version. No data is sent with it; recovery brings every member there, as after any write that a member missed (Ceph:
+//! `mark_all_unfound_lost`).
 //!
 //! Unlike in Ceph, a revert first tries the copies again that could not be read, and also uses those of former members.
 
@@ -10,17 +10,19 @@ use bytes::Bytes;
 use denc::ByteStr;
 use messages::MOSDRepOp;
 use node::Level;
-use os::{Transaction, TxOp};
+use os::TxOp;
 use sorted::SortedMap;
 use types::errno::{EAGAIN, EINVAL, EROFS};
-use types::{EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, OsdId, OsdReqId, RareOfEntry, features};
+use types::{EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, OsdId, RareOfEntry, features};
 
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
 use crate::object::OI_ATTR;
-use crate::ops::WriteSet;
 use crate::pg::Pg;
 use crate::primary::Primary;
+
+/// How many objects are given up in one write. Each write takes kilobytes until all members have committed it.
+const OBJECTS_PER_WRITE: usize = 256;
 
 /// What to do with an unfound object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,12 +67,16 @@ impl Primary {
             return Err((EAGAIN, why.into()));
         }
         let mut retried = 0;
-        for soid in unfound {
-            match how {
-                Lost::Revert if self.keep_readable_copy(pg, env, &soid) => (),
-                Lost::Revert if self.retry_sources(pg, &soid) => retried += 1,
-                _ => self.give_up_object(pg, env, soid, how),
+        for some in unfound.chunks(OBJECTS_PER_WRITE) {
+            let mut entries = Vec::new();
+            for soid in some {
+                match how {
+                    Lost::Revert if self.keep_readable_copy(pg, env, soid) => (),
+                    Lost::Revert if self.retry_sources(pg, soid) => retried += 1,
+                    _ => entries.extend(self.give_up_object(pg, env, soid, how)),
+                }
             }
+            self.submit_entries(pg, env, &entries);
         }
         self.resume(pg, env);
         pg.stat_changed(env);
@@ -112,7 +118,8 @@ impl Primary {
     pub(crate) fn revert_after_retry(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         if self.missing_loc.take_due_revert(soid) && self.unfound_are_lost(pg) && self.check_no_salvage().is_ok() {
             env.cluster_log(Level::Info, format!("{} {soid} still cannot be read, and is given up", pg.id.pgid));
-            self.give_up_object(pg, env, soid.clone(), Lost::Revert);
+            let entry = self.give_up_object(pg, env, soid, Lost::Revert);
+            self.submit_entries(pg, env, entry.as_slice());
             self.resume(pg, env);
         }
     }
@@ -126,11 +133,12 @@ impl Primary {
         pg.then.push(OnCommit::Recovered { reset: pg.last_peering_reset, soid: soid.clone() });
     }
 
-    fn give_up_object(&mut self, pg: &mut PgCopy, env: &mut Env, soid: HObject, how: Lost) {
-        let Some(item) = self.missing_loc.needs(&soid).cloned() else { return };
+    /// Logs that an object is given up, and returns the entry, which has to be submitted.
+    fn give_up_object(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject, how: Lost) -> Option<LogEntry> {
+        let item = self.missing_loc.needs(soid)?.clone();
         pg.info.stats.stats_invalid = true;
-        self.given_up.add(&soid);
-        let holders = self.newest_held(pg, env, &soid, item.need);
+        self.given_up.add(soid);
+        let holders = self.newest_held(pg, env, soid, item.need);
         let back_to = holders.first().map(|(v, _)| *v).filter(|_| how == Lost::Revert);
         let version = pg.next_version();
         let entry = LogEntry {
@@ -146,16 +154,16 @@ impl Primary {
         pg.missing.add_next_event(&entry);
         for osd in self.actingbackfill.clone() {
             if osd != pg.whoami
-                && self.is_backfilled_at(osd, &soid)
+                && self.is_backfilled_at(osd, soid)
                 && let Some(missing) = self.peers.missing.get_mut(&osd)
             {
                 missing.add_next_event(&entry);
             }
         }
-        self.missing_loc.recovered(&soid);
-        self.missing_loc.add_active_missing(&pg.missing.only(&soid));
+        self.missing_loc.recovered(soid);
+        self.missing_loc.add_active_missing(&pg.missing.only(soid));
         for (have, osd) in holders.into_iter().filter(|(v, _)| Some(*v) == back_to) {
-            self.add_older_source(&soid, osd, version, have);
+            self.add_older_source(soid, osd, version, have);
         }
         let deleted = i64::from(back_to.is_none());
         let stats = ObjectStatSum {
@@ -163,10 +171,9 @@ impl Primary {
             num_object_clones: if soid.is_head() { 0 } else { -deleted },
             ..ObjectStatSum::default()
         };
-        pg.contexts.forget(&soid);
-        let log = vec![entry];
-        let ws = WriteSet { txn: Transaction::new(), log, contexts: Vec::new(), stats, reply: None, effects: None };
-        self.submit_write(pg, env, None, OsdReqId::default(), ws);
+        pg.contexts.forget(soid);
+        self.log_write(pg, env, vec![entry.clone()], Vec::new(), &stats);
+        Some(entry)
     }
 
     /// The older copies of an unfound object, newest first (Ceph: `pick_newest_available`). Those to which a revert has failed
@@ -231,9 +238,10 @@ impl Primary {
         found
     }
 
-    /// A write is on disk on all members. If it is a revert, recovery [has waited](PgCopy::is_uncommitted_revert) for that.
-    pub(crate) fn revert_committed(&mut self, pg: &mut PgCopy, env: &mut Env, version: EVersion) {
-        if pg.version_to_fetch(version) != version {
+    /// The write after version `before` is on disk on all members. If it has reverts, recovery
+    /// [has waited](PgCopy::is_uncommitted_revert) for that.
+    pub(crate) fn reverts_committed(&mut self, pg: &mut PgCopy, env: &mut Env, before: EVersion) {
+        if pg.log.after(before).take_while(|e| e.version <= pg.last_update_ondisk).any(LogEntry::is_lost_revert) {
             self.resume(pg, env);
         }
     }

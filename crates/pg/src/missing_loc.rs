@@ -7,6 +7,7 @@
 //! OSD may have hundreds of thousands of these objects.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, MissingItem, OsdId, PgInfo};
@@ -224,7 +225,12 @@ impl MissingLoc {
     }
 
     pub fn unfound(&self) -> impl Iterator<Item = &HObject> {
-        let unfound = self.objects.iter().filter(|(_, object)| object.is_unfound());
+        self.unfound_after(None)
+    }
+
+    pub fn unfound_after(&self, after: Option<&HObject>) -> impl Iterator<Item = &HObject> + use<'_> {
+        let later = self.objects.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let unfound = later.filter(|(_, object)| object.is_unfound());
         unfound.map(|(soid, _)| soid).take(self.counts.unfound)
     }
 

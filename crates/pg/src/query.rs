@@ -76,8 +76,7 @@ impl Pg {
     pub fn list_unfound(&self, after: Option<&HObject>, max: usize) -> Dump {
         let nothing = MissingLoc::default();
         let missing_loc = self.primary().map_or(&nothing, |p| &p.missing_loc);
-        let later = |soid: &&HObject| after.is_none_or(|a| **soid > *a);
-        let mut rest = missing_loc.unfound().filter(later);
+        let mut rest = missing_loc.unfound_after(after);
         let objects: Vec<Dump> = rest.by_ref().take(max).map(|soid| unfound_object(missing_loc, soid)).collect();
         let more = rest.next().is_some();
         let active = self.primary().filter(|p| p.is_active());

@@ -231,22 +231,46 @@ impl Primary {
         pg.txn.append(ws.txn);
         pg.dirty.fast = true;
         pg.write_metadata_with(encoded);
+        let repop = self.replicate(pg, env, version, sent, need);
+        if let (Some(op), [replicas @ .., _]) = (&mut op, repop.waiting.as_slice())
+            && !replicas.is_empty()
+        {
+            op.trace.sub_ops_sent(env.now, replicas);
+        }
+        (repop.op, repop.reply, repop.effects) = (op.map(Box::new), ws.reply, ws.effects);
+        repop.tid
+    }
+
+    /// Replicates and submits the newest entries of the log as one write. They change no data, so they may be of different
+    /// objects.
+    pub(crate) fn submit_entries(&mut self, pg: &mut PgCopy, env: &mut Env, entries: &[LogEntry]) {
+        let Some(last) = entries.last() else { return };
+        let sent = Sent {
+            reqid: OsdReqId::default(),
+            poid: last.soid.clone(),
+            creates: false,
+            only_logged_by: Vec::new(),
+            entries: encode_entries(entries),
+            data: Transaction::new().to_segment(&KnownCrcs::NONE),
+        };
+        pg.dirty.fast = true;
+        pg.write_metadata_with(None);
+        self.replicate(pg, env, last.version, sent, 0);
+    }
+
+    /// Submits the PG's transaction, and sends the write to the replicas. It waits for them and, last in its list, for us.
+    fn replicate(&mut self, pg: &mut PgCopy, env: &mut Env, version: EVersion, sent: Sent, need: u64) -> &mut RepOp {
         let tid = self.repops.next_tid();
         pg.then.push(OnCommit::RepOp { reset: pg.last_peering_reset, tid });
         pg.submit(env);
-        let replicas: Vec<OsdId> = self.replicas().collect();
-        for osd in &replicas {
+        let mut waiting: Vec<OsdId> = self.replicas().collect();
+        for osd in &waiting {
             env.space.sent(*osd, pg.id, need);
             self.send_repop(pg, env, *osd, tid, version, &sent);
         }
-        if let Some(op) = op.as_mut().filter(|_| !replicas.is_empty()) {
-            op.trace.sub_ops_sent(env.now, &replicas);
-        }
-        let mut waiting = replicas;
         waiting.push(pg.whoami);
-        let (op, reply, effects) = (op.map(Box::new), ws.reply, ws.effects);
-        self.repops.queue.push_back(RepOp { tid, version, waiting, need, sent, op, reply, effects });
-        tid
+        self.repops.queue.push_back(RepOp { tid, version, waiting, need, sent, op: None, reply: None, effects: None });
+        self.repops.queue.back_mut().expect("it was just added")
     }
 
     /// Sends a write to one member. A backfill target that has not reached the object only logs it (Ceph:
@@ -313,7 +337,7 @@ impl Primary {
 
     /// All members have a write on disk: answers the client.
     fn write_done(&mut self, pg: &mut PgCopy, env: &mut Env, repop: RepOp) {
-        pg.last_update_ondisk = repop.version;
+        let before = std::mem::replace(&mut pg.last_update_ondisk, repop.version);
         if let Some(effects) = repop.effects {
             pg.apply_effects(env, *effects);
         }
@@ -323,7 +347,7 @@ impl Primary {
                 pg.reply(env, *op, *reply);
             }
         } else {
-            self.revert_committed(pg, env, repop.version);
+            self.reverts_committed(pg, env, before);
         }
         self.trim_committed(pg, env, repop.tid);
         self.scrub.write_committed(env.now, repop.tid);

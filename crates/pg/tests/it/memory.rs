@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use messages::Body;
 use types::{OsdId, osdmap_flag};
 
 use crate::cluster::{Cluster, POOL, get, put, write_at};
@@ -148,4 +149,26 @@ fn reads_that_queued_behind_a_write_are_answered_a_few_at_a_time_and_before_late
     assert!(c.answered().len() < 100, "{}", c.answered().len());
     write(&mut c, "o");
     assert!(c.answered().len() == 502 && c.answered().is_sorted());
+}
+
+#[test]
+fn unfound_objects_are_given_up_many_at_a_time() {
+    let (mut c, old, new) = (without_recovery(), names("old", 30), names("new", 270));
+    old.iter().for_each(|name| write(&mut c, name));
+    let only = c.leader();
+    write_without(&mut c, &[(only + 1) % 3, (only + 2) % 3], &[old.clone(), new].concat());
+    c.kill(only);
+    c.mark_dead(&[only]);
+    c.next_map(|inc, map| {
+        inc.new_lost.insert(only, map.epoch);
+        inc.set_flags(map, osdmap_flag::NORECOVER, false);
+    });
+    c.settle();
+    let primary = c.leader();
+    assert!(c.pg(primary).unwrap().missing_bytes() > 300 * 3 * 200);
+    c.with_pg(primary, |pg, env| assert!(pg.mark_unfound_lost(env, pg::Lost::Revert).unwrap().contains("300")));
+    assert_eq!(c.net.iter().filter(|(.., msg)| matches!(msg.body, Body::MOSDRepOp(_))).count(), 2);
+    c.settle();
+    assert!(c.compare().starts_with("30 objects, identical"), "{}", c.compare());
+    assert_eq!(c.pg(primary).unwrap().missing_bytes(), 0);
 }

@@ -84,7 +84,7 @@ pub struct Cluster {
     pub pgid: SpgId,
     pub maps: Vec<Arc<OsdMap>>,
     pub hosts: SortedMap<OsdId, Host>,
-    net: VecDeque<(OsdId, OsdId, Message)>,
+    pub net: VecDeque<(OsdId, OsdId, Message)>,
     /// Pairs of OSDs that cannot exchange messages; these are delivered later.
     pub cut: BTreeSet<(OsdId, OsdId)>,
     stuck: VecDeque<(OsdId, OsdId, Message)>,
