@@ -176,6 +176,18 @@ impl Maps {
         Ok(map)
     }
 
+    /// Looks up the maps that are stored now, without borrowing `self`. Those that are not in memory are read one at a time: a
+    /// cluster that has been degraded for long has thousands.
+    pub fn lookup<'a>(&self, store: &'a dyn ObjectRead) -> impl Fn(Epoch) -> Option<Arc<OsdMap>> + use<'a> {
+        let (mut known, oldest) = (self.cache.clone(), self.superblock.oldest_map.max(1));
+        known.insert(self.epoch(), self.current.clone());
+        move |epoch| match known.get(&epoch) {
+            _ if epoch < oldest => None,
+            Some(map) => Some(map.clone()),
+            None => Self::read(store, epoch).ok().map(Arc::new),
+        }
+    }
+
     /// The map of an epoch, if it is in memory.
     fn peek(&self, epoch: Epoch) -> Option<Arc<OsdMap>> {
         if self.current.epoch == epoch { Some(self.current.clone()) } else { self.cache.get(&epoch).cloned() }

@@ -82,10 +82,10 @@ impl Osd {
         if self.pgs.contains_key(&id) {
             return;
         }
-        let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
+        let Some(maps) = &self.maps else { return };
+        let map = maps.current().clone();
         if map.pg_exists(id.pgid) && map.pg_to_up_acting(id.pgid).acting_primary == self.setup.whoami {
-            let known = self.maps_since(cx.store, created);
-            let lookup = |epoch: Epoch| known.get(&epoch).cloned();
+            let lookup = maps.lookup(cx.store);
             let pg = Pg::create(id, &mut self.env(cx, &map), created, stamp, &lookup);
             self.add_pg(cx, id, pg);
         }

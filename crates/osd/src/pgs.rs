@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use messages::Message;
 use node::{Dest, Endpoint, Now, Output, Token};
-use os::{Coll, ObjectRead, Transaction};
+use os::{Coll, Transaction};
 use osdmap::OsdMap;
 use pg::{Env, Pg, PgOutput};
-use types::{EntityName, Epoch, OsdId, SpgId, error_chain};
+use types::{EntityName, OsdId, SpgId, error_chain};
 
 use crate::context::Cx;
 use crate::{Osd, Timer, copy_from};
@@ -268,9 +268,7 @@ impl Osd {
     pub(crate) fn create_pg_for_peer(&mut self, cx: &mut Cx, id: SpgId, msg: &Message) {
         let Some(maps) = &self.maps else { return };
         let map = maps.current().clone();
-        let since = pg::creation_epoch(msg).unwrap_or(map.epoch);
-        let known = self.maps_since(cx.store, since);
-        let lookup = |epoch: Epoch| known.get(&epoch).cloned();
+        let lookup = maps.lookup(cx.store);
         let pg = Pg::create_for_peer(id, &mut self.env(cx, &map), msg, &lookup);
         self.add_pg(cx, id, pg);
     }
@@ -283,12 +281,5 @@ impl Osd {
         self.with_pg(cx, id, Pg::activate_map);
         // Clients may be waiting for it.
         self.deferred.retry_soon();
-    }
-
-    /// The stored maps from an epoch on.
-    pub(crate) fn maps_since(&mut self, store: &dyn ObjectRead, from: Epoch) -> BTreeMap<Epoch, Arc<OsdMap>> {
-        let Some(maps) = &mut self.maps else { return BTreeMap::new() };
-        let first = from.max(maps.superblock.oldest_map).max(1);
-        (first..=maps.epoch()).filter_map(|e| Some((e, maps.get(store, e).ok()?))).collect()
     }
 }

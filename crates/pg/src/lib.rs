@@ -110,7 +110,7 @@ pub use perf_groups::PerfGroups;
 pub use pg::{LoadError, Pg};
 pub use refusals::{Refusals, Refused, refusal};
 pub use replica_read::answer_without_pg;
-pub use route::{Stray, creation_epoch, route, stray_message};
+pub use route::{Stray, route, stray_message};
 pub use session::Session;
 pub use snap_map::clone_index;
 pub use space::{PeerSpace, PoolSize};

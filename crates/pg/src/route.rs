@@ -40,7 +40,7 @@ pub fn route(msg: &Message) -> Option<(SpgId, Epoch)> {
 }
 
 /// The epoch from which on [`crate::Pg::create_for_peer`] needs maps for this message.
-pub fn creation_epoch(msg: &Message) -> Option<Epoch> {
+pub(crate) fn creation_epoch(msg: &Message) -> Option<Epoch> {
     match &msg.body {
         Body::MOSDPGNotify2(m) => Some(m.notify.epoch_sent),
         Body::MOSDPGLog(m) => Some(m.query_epoch),
