@@ -113,6 +113,8 @@ def an_osd_moves_to_a_whole_disk_that_grows_and_gets_free_space_back(t):
         c.stop('osd.0')
         assert 'no problems found' in c.store('fsck', '--dir', c.osd(0)).text
         one_line(c.store('mkfs', '--dir', c.osd(9), '--block', block, rc=1), block, 'the store of osd.0')
+        other = disks.make('other', 64 * MIB)
+        one_line(c.store('mkfs', '--dir', c.osd(0), '--block', other, rc=1), 'the store of osd.0', 'nothing was changed')
         disks.resize('block', block, 2048 * MIB)
         c.start('osd.0')
         c.wait_clean()

@@ -391,10 +391,7 @@ impl MonClient {
 fn replaces(new: &Body, earlier: &Body) -> bool {
     match (new, earlier) {
         (Body::MOSDFailure(new), Body::MOSDFailure(earlier)) => new.target_osd == earlier.target_osd,
-        (Body::MOSDPGTemp(new), Body::MOSDPGTemp(earlier)) => new.forced == earlier.forced,
-        (Body::MOSDAlive(_), Body::MOSDAlive(_))
-        | (Body::MOSDBeacon(_), Body::MOSDBeacon(_))
-        | (Body::MOSDFull(_), Body::MOSDFull(_)) => true,
+        (Body::MOSDBeacon(_), Body::MOSDBeacon(_)) | (Body::MOSDFull(_), Body::MOSDFull(_)) => true,
         _ => false,
     }
 }

@@ -337,3 +337,16 @@ fn flags_are_set_on_the_osds_that_exist_and_the_rest_is_named() {
     let too_large = "osd id 1234567 is too largeinvalid osd id-34".to_owned();
     assert_eq!(c.run(r#"{"prefix":"osd out","ids":["1234567"]}"#), (-22, too_large, String::new()));
 }
+
+#[test]
+fn an_osd_with_newer_maps_is_marked_down_but_not_another_process_with_its_id() {
+    let mut c = Cluster::new();
+    let own = c.boot(0);
+    let mut ahead = c.boot_message(0);
+    ahead.sb.current_epoch = 1000;
+    let other = c.connect(EntityName::osd(0), "osd.0", addr(7100, 10));
+    c.send(other, ahead.clone());
+    assert_eq!(osd(&mut c, 0)["up"], 1);
+    c.send(own, ahead);
+    assert_eq!(osd(&mut c, 0)["up"], 0);
+}
