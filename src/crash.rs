@@ -30,6 +30,8 @@ pub fn install_hook(dir: &ClusterDir, daemon: &Daemon) {
         tracing::warn!("crashes by signals will not be reported: {e}");
     }
     std::panic::set_hook(Box::new(move |info| {
+        // The panic's message bypasses the log's queue, and the process may abort after it.
+        runtime::flush_log();
         previous(info);
         if !fatal_signal::may_report() {
             return;
@@ -38,6 +40,7 @@ pub fn install_hook(dir: &ClusterDir, daemon: &Daemon) {
             Ok(id) => tracing::error!("{entity} crashed; the report is {}", folder.join(id).display()),
             Err(e) => tracing::error!("{entity} crashed; cannot write a crash report: {e:#}"),
         }
+        runtime::flush_log();
     }));
 }
 

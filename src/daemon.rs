@@ -39,7 +39,7 @@ pub fn run(dir: &ClusterDir, daemon: &Daemon) -> Result<i32> {
     // The log is opened by its path, so that it can be reopened after it was moved (`log reopen`).
     let log_file = dir.log_file(daemon);
     let logs_to_file = cli::dir::is_same(Path::new("/proc/self/fd/2"), &log_file);
-    runtime::init_log(logs_to_file.then_some(log_file.as_path()))?;
+    let _log = runtime::init_daemon_log(logs_to_file.then_some(log_file.as_path()))?;
     if let Err(e) = runtime::raise_file_limit() {
         tracing::warn!("cannot raise the limit on open files: {e}");
     }
@@ -58,6 +58,7 @@ pub fn run(dir: &ClusterDir, daemon: &Daemon) -> Result<i32> {
     match result {
         Err(e) if logs_to_file => {
             tracing::error!("{daemon} exits: {e:#}");
+            runtime::flush_log();
             notify::failed(&e);
             parent.send(&e);
             Ok(1)

@@ -1,6 +1,7 @@
 """Daemons and their machine: unreadable or moved folders, full disks, signals, and limits."""
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -93,6 +94,28 @@ def a_hangup_reopens_the_log(t: Context) -> None:
             held = [os.readlink('/proc/%d/fd/%s' % (pid, fd)) for fd in ('1', '2')]
             assert held == [path, path], held
         assert len(c.pids()) == 4
+
+
+@test
+def a_log_that_takes_no_lines_holds_up_no_client(t: Context) -> None:
+    with Cluster(t.binary) as c:
+        c.pool('p', pgs=4)
+        path = os.path.join(c.dir, 'log', 'osd.0.log')
+        os.remove(path)
+        os.mkfifo(path)
+        with open(path, 'r+b', buffering=0) as pipe, contextlib.ExitStack() as cleanup:
+            # The report of a failed test reads the logs.
+            cleanup.callback(os.remove, path)
+            os.set_blocking(pipe.fileno(), False)
+            while pipe.write(b'\n' * 4096):
+                pass
+            os.kill(c.pids()['osd.0'], signal.SIGHUP)
+            c.wait('the new log', lambda: os.readlink('/proc/%d/fd/2' % c.pids()['osd.0']) == path, 10)
+            c.rados('-p', 'p', 'put', 'o', __file__, timeout=10)
+            c.ceph('tell', 'osd.0', 'version', timeout=10)
+            c.wait('the waiting line', lambda: b'SIGHUP' in (pipe.read(1 << 20) or b''), 10)
+        c.ceph('tell', 'osd.0', 'log', 'reopen')
+        assert os.path.isfile(path)
 
 
 @test

@@ -34,7 +34,7 @@ static ROWS: &[Row] = &[
     row("help", "list the commands that this daemon accepts, with their help", |_, _| types::command::help(commands())),
     // The manager writes to the log of its monitor, which has these commands, too.
     row("log dump", "write recent log entries from memory to the log file", |_, _| Dump::obj()),
-    row("log flush", "write buffered log entries (there are none)", |_, _| Dump::obj()),
+    row("log flush", "write buffered log entries (the monitor does this)", |_, _| Dump::obj()),
     row("log reopen", "reopen the log file (the monitor does this)", |_, _| Dump::obj()),
     row("mgr_status", "show the epoch of the MgrMap that this daemon uses", |mgr, _| {
         Dump::obj().with("mgrmap_epoch", mgr.mgrmap_epoch()).with("initialized", true)

@@ -325,22 +325,25 @@ pub struct Logging {
     pub dumps: u32,
     /// How often `log reopen` was requested.
     pub reopens: u32,
+    /// How often one of these or `log flush` was: their answers wait until the log is written.
+    pub flushes: u32,
 }
 
 impl Default for Logging {
     fn default() -> Self {
-        Self { own: 1, ms: 0, keep: 5, recent: 500, written: true, dumps: 0, reopens: 0 }
+        Self { own: 1, ms: 0, keep: 5, recent: 500, written: true, dumps: 0, reopens: 0, flushes: 0 }
     }
 }
 
 impl Logging {
-    /// After `log dump` or `log reopen`.
+    /// After `log dump`, `log flush` or `log reopen`.
     #[must_use]
     pub fn asked(self, command: &str) -> Self {
+        let flushed = Self { flushes: self.flushes.wrapping_add(1), ..self };
         match command {
-            "log dump" => Self { dumps: self.dumps.wrapping_add(1), ..self },
-            "log reopen" => Self { reopens: self.reopens.wrapping_add(1), ..self },
-            _ => self,
+            "log dump" => Self { dumps: self.dumps.wrapping_add(1), ..flushed },
+            "log reopen" => Self { reopens: self.reopens.wrapping_add(1), ..flushed },
+            _ => flushed,
         }
     }
 

@@ -184,8 +184,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 }
                 return Ok(code);
             }
-            // Writing replies may have allowed a client to continue.
-            if self.serve_waiting() || more || self.shell.paused_sessions() > 0 || !self.wait().await {
+            // Writing replies may have allowed a client to continue, and a failed write may have given the node work.
+            let more = self.serve_waiting() || more || self.shell.node().runnable();
+            if more || self.shell.paused_sessions() > 0 || !self.wait().await {
                 tokio::task::yield_now().await;
             }
         }

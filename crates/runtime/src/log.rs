@@ -2,65 +2,106 @@
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context;
 use node::{Level, Logging};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
+use crate::log_queue::{Batch, LogQueue};
 use crate::stdio;
 
-/// The log file of this process, with its path for reopening.
-static LOG_FILE: Mutex<Option<(PathBuf, File)>> = Mutex::new(None);
+/// The lines of this process, if it is a daemon.
+static QUEUE: LazyLock<LogQueue> = LazyLock::new(LogQueue::default);
+/// Whether a thread writes them.
+static HAS_WRITER: AtomicBool = AtomicBool::new(false);
 
-/// Sends the process's log to a file, or to stderr if `None`. `RUST_LOG` filters lines that are not from the daemon
-/// itself; by default those from level INFO on are written.
+/// How long a daemon waits for a log that takes no lines, when it ends or is asked to flush it.
+const FLUSH_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// `RUST_LOG` filters lines that are not from the daemon itself; by default those from level INFO on are written.
+fn filter() -> EnvFilter {
+    EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,spirula=trace"))
+}
+
+/// Writes the log of a command line tool to stderr, in order with its other output.
+pub fn init_tool_log() {
+    // Fails if the process has a log already, which then stays as it is.
+    let _ = tracing_subscriber::fmt().with_env_filter(filter()).with_target(false).with_writer(io::stderr).try_init();
+}
+
+/// Starts the thread that writes a daemon's log to a file, or to stderr if `None`. To be called once.
 ///
 /// # Errors
-/// The file cannot be opened.
-pub fn init_log(file: Option<&Path>) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,spirula=trace"));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_target(false);
-    match file {
-        Some(path) => {
-            let file = open(path)?;
-            stdio::redirect(&file).context("cannot redirect stderr to the log file")?;
-            *log_file() = Some((path.to_owned(), file));
-            // Fails if called again (in tests), which keeps the first configuration.
-            let _ = builder.with_ansi(false).log_internal_errors(false).with_writer(|| ToFile).try_init();
+/// If the file cannot be opened, or the thread cannot be started.
+pub fn init_daemon_log(path: Option<&Path>) -> anyhow::Result<FlushLogOnDrop> {
+    let mut file = path.map(LogFile::open).transpose()?;
+    let builder = tracing_subscriber::fmt().with_env_filter(filter()).with_target(false).log_internal_errors(false);
+    let builder = if file.is_some() { builder.with_ansi(false) } else { builder };
+    let _ = builder.with_writer(|| ToQueue).try_init();
+    let work = move || {
+        loop {
+            QUEUE.write_next(|batch| write_batch(&batch, file.as_mut()));
         }
-        None => {
-            let _ = builder.with_writer(std::io::stderr).try_init();
+    };
+    std::thread::Builder::new().name("log".to_owned()).spawn(work).context("cannot start the thread for the log")?;
+    HAS_WRITER.store(true, Ordering::Relaxed);
+    Ok(FlushLogOnDrop(()))
+}
+
+/// Waits, for a limited time, until all lines so far are written.
+pub fn flush_log() {
+    if HAS_WRITER.load(Ordering::Relaxed) {
+        QUEUE.flush(FLUSH_WAIT_MAX);
+    }
+}
+
+/// To be kept until the daemon ends, so that its last lines are written.
+#[derive(Debug)]
+#[must_use]
+pub struct FlushLogOnDrop(());
+
+impl Drop for FlushLogOnDrop {
+    fn drop(&mut self) {
+        flush_log();
+    }
+}
+
+fn write_batch(batch: &Batch, mut file: Option<&mut LogFile>) {
+    if batch.dropped > 0 {
+        tracing::warn!("{} log lines were dropped, because the log could not be written fast enough", batch.dropped);
+    }
+    if let Some(file) = file.as_mut().filter(|_| batch.reopens) {
+        match LogFile::open(&file.path) {
+            Ok(new) => **file = new,
+            Err(error) => tracing::error!("cannot reopen the log file, still writing to the old one: {error:#}"),
         }
     }
-    Ok(())
+    // Lines that cannot be written are lost: a full disk must not stop the daemon.
+    let _ = match file {
+        Some(log) => log.file.write_all(&batch.text),
+        None => io::stderr().write_all(&batch.text),
+    };
 }
 
-fn open(path: &Path) -> anyhow::Result<File> {
-    let file = OpenOptions::new().create(true).append(true).open(path);
-    file.with_context(|| format!("cannot open the log file {}", path.display()))
+struct LogFile {
+    /// For opening it again after it was moved, for example by `logrotate`.
+    path: PathBuf,
+    file: File,
 }
 
-fn log_file() -> std::sync::MutexGuard<'static, Option<(PathBuf, File)>> {
-    LOG_FILE.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
-/// Reopens the log file by name after it was moved, for example by `logrotate`. Stderr, to which panics are written, is
-/// redirected as well.
-fn reopen() {
-    let mut log = log_file();
-    let Some((path, file)) = &mut *log else { return };
-    let reopened = open(path).and_then(|new| {
-        stdio::redirect(&new).context("cannot redirect stderr to the log file")?;
-        *file = new;
-        Ok(())
-    });
-    drop(log);
-    if let Err(error) = reopened {
-        tracing::error!("cannot reopen the log file, still writing to the old one: {error:#}");
+impl LogFile {
+    /// Also redirects stderr, to which panics are written.
+    fn open(path: &Path) -> anyhow::Result<Self> {
+        let file = OpenOptions::new().create(true).append(true).open(path);
+        let file = file.with_context(|| format!("cannot open the log file {}", path.display()))?;
+        stdio::redirect(&file).context("cannot redirect stderr to the log file")?;
+        Ok(Self { path: path.to_owned(), file })
     }
 }
 
@@ -72,28 +113,25 @@ pub(crate) fn reopen_on_hangup() -> anyhow::Result<()> {
     let mut hangups = signal(SignalKind::hangup()).context("cannot watch for SIGHUP")?;
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
-            reopen();
+            QUEUE.request_reopen();
             tracing::info!("SIGHUP: reopened the log");
         }
     });
     // A signal during startup was ignored, so reopen once now.
-    reopen();
+    QUEUE.request_reopen();
     Ok(())
 }
 
-/// Writes to the current log file.
-struct ToFile;
+/// Gets one whole line in each call.
+struct ToQueue;
 
-impl Write for ToFile {
-    /// Drops lines that cannot be written: a full disk must not stop the daemon.
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        if let Some((_, file)) = &mut *log_file() {
-            let _ = file.write_all(bytes);
-        }
-        Ok(bytes.len())
+impl Write for ToQueue {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        QUEUE.push(line);
+        Ok(line.len())
     }
 
-    fn flush(&mut self) -> std::io::Result<()> {
+    fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -113,12 +151,15 @@ impl NodeLog {
         }
         let before = std::mem::replace(&mut self.logging, now);
         if before.reopens != now.reopens {
-            reopen();
+            QUEUE.request_reopen();
         }
         if before.dumps != now.dumps {
             tracing::info!("--- {} lines that were kept in memory:", self.kept.len());
             self.kept.drain(..).for_each(|line| tracing::info!("kept: {line}"));
             tracing::info!("--- end of what was kept");
+        }
+        if before.flushes != now.flushes {
+            flush_log();
         }
         self.keep_at_most(now.recent);
     }

@@ -225,7 +225,7 @@ impl Session {
     pub(crate) fn start(setup: Setup, id: &str, key: Option<(Entity, CryptoKey)>) -> Result<Self> {
         // Errors are returned to the caller; log lines are only for those who ask for them.
         if std::env::var_os("RUST_LOG").is_some() {
-            runtime::init_log(None)?;
+            runtime::init_tool_log();
         }
         let (requests, requests_in) = channel();
         let (replies_out, replies) = channel();

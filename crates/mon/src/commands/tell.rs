@@ -37,7 +37,7 @@ pub const COMMANDS: &[Row] = &[
     own("perf histogram schema", "describe the histograms (monitors have none)", "r", perf_histogram).root("perfcounter_collection"),
     own("perf reset name=var,type=CephString", "reset performance counters", "rw", perf_reset).root("perf_reset"),
     own("log dump", "write the recent log lines that are kept in memory to the log", "r", log).root("log"),
-    own("log flush", "flush the log (it is never buffered)", "r", log).root("log"),
+    own("log flush", "wait until all log lines so far are written", "r", log).root("log"),
     own("log reopen", "reopen the log file after it was moved", "r", log).root("log"),
     own("quorum enter", "return to the quorum", "rw", quorum_enter),
     own("quorum exit", "leave the quorum until `quorum enter`", "rw", quorum_exit),
