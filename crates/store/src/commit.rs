@@ -604,6 +604,7 @@ impl Committer {
         let mut next_check = Instant::now();
         loop {
             let seen = self.progress_count();
+            self.shared.devices.volume.count_sharers();
             self.shared.devices.volume.refill();
             let now = Instant::now();
             if now >= next_check {

@@ -1,4 +1,4 @@
-//! Caches of decoded rows.
+//! Caches of what was used not long ago.
 
 use std::borrow::Borrow;
 use std::collections::hash_map::IntoIter;
@@ -14,7 +14,7 @@ pub type OnodeCache = Recent<Vec<u8>, Option<Arc<Onode>>>;
 /// By the number of the chunk row and the chunk's own.
 pub type ChunkCache = Recent<(u64, u64), Arc<Chunk>>;
 
-/// Rows that were used not long ago. There are two generations: entries that are not used while the young one fills up are
+/// There are two generations: entries that are not used while the young one fills up are
 /// dropped.
 #[derive(Debug)]
 pub struct Recent<K, V> {
@@ -106,6 +106,11 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
         }
     }
 
+    pub fn retain(&mut self, keep: impl Fn(&K) -> bool) {
+        self.young_bytes -= self.young.extract_if(|key, _| !keep(key)).map(|(_, (_, bytes))| bytes).sum::<usize>();
+        self.old.retain(|key, _| keep(key));
+    }
+
     fn free_expired(&mut self, mut bytes: usize) {
         while bytes > 0 {
             let Some((_, (_, freed))) = self.expired.next() else {
@@ -132,7 +137,7 @@ mod tests {
     #[test]
     fn an_insertion_frees_only_a_few_entries_and_the_limit_holds() {
         let chunk = Arc::new(Chunk::default());
-        let mut cache = ChunkCache::new(1000 * ((0, 0).mem_bytes() + MemBytes::mem_bytes(&chunk)));
+        let mut cache = ChunkCache::new(1000 * ((0_u64, 0).mem_bytes() + MemBytes::mem_bytes(&chunk)));
         for n in 0..5000 {
             let before = Arc::strong_count(&chunk);
             cache.insert((n, 0), chunk.clone());

@@ -91,6 +91,7 @@ const SMALL_PART: u64 = 32;
 #[derive(Debug, Default)]
 struct Known {
     space: Option<(Instant, VolumeSpace)>,
+    /// When the stores that share the file system were counted, and their number.
     stores: Option<(Instant, u64)>,
     complained: Option<Instant>,
 }
@@ -134,6 +135,19 @@ impl Volume {
     pub fn configure(&self, share: Share, reserve: u64) {
         *locked(&self.share) = share;
         *locked(&self.reserve) = reserve;
+        locked(&self.known).stores = None;
+        self.count_sharers();
+    }
+
+    /// Counts the stores that share the free space, unless that was done recently. It may read from other disks, so it must
+    /// not be called where a client waits.
+    pub fn count_sharers(&self) {
+        if locked(&self.known).stores.is_some_and(|(at, _)| at.elapsed() < SHARERS_FRESH) {
+            return;
+        }
+        let Share::Shared(count) = locked(&self.share).clone() else { return };
+        let stores = count().max(1);
+        locked(&self.known).stores = Some((Instant::now(), stores));
     }
 
     /// Lets writes use the space of these blocks.
@@ -174,11 +188,7 @@ impl Volume {
             data,
             metadata_to_come: kv.len().saturating_sub(metadata),
         };
-        if let Share::Shared(count) = &*locked(&self.share) {
-            let (_, stores) = *match &mut known.stores {
-                Some(known) if known.0.elapsed() < SHARERS_FRESH => known,
-                stale => stale.insert((Instant::now(), count().max(1))),
-            };
+        if let Some((_, stores)) = known.stores {
             space.free = (free / stores).saturating_sub(missing);
             space.total = data + metadata + wal.allocated() + reserve + free / stores;
         }
@@ -500,6 +510,22 @@ mod tests {
         assert!(file.punch_hole(4 * PIECE, 4 * PIECE).unwrap());
         assert_eq!(file.data_ranges(), Some(vec![2 * PIECE..4 * PIECE, 8 * PIECE..10 * PIECE]));
         assert_eq!(file.allocated() / PIECE, 4);
+    }
+
+    #[test]
+    fn asking_for_the_space_does_not_count_the_stores_that_share_it() {
+        let volume = Volume::new(Some(Arc::new(Full(Mutex::new(0)))));
+        let counted = Arc::new(AtomicU32::new(0));
+        let counter = counted.clone();
+        volume.configure(Share::Shared(Arc::new(move || counter.fetch_add(1, Ordering::Relaxed).into())), 0);
+        locked(&volume.known).stores = Instant::now().checked_sub(2 * SHARERS_FRESH).map(|long_ago| (long_ago, 1));
+        let path = std::env::temp_dir().join(format!("spirula-sharers-{}", std::process::id()));
+        let file = crate::FileDevice::open(&path, true).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        assert!(volume.space(&file, &file, &file).is_some());
+        assert_eq!(counted.load(Ordering::Relaxed), 1);
+        (0..2).for_each(|_| volume.count_sharers());
+        assert_eq!(counted.load(Ordering::Relaxed), 2);
     }
 
     #[test]

@@ -1,71 +1,71 @@
 //! A cache of blocks of rows.
-//!
-//! It has two generations: blocks that are not used while the young one fills up are dropped.
 
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
-use foldhash::HashMap;
+
+use crate::recent::{MemBytes, Recent};
 
 /// The first cell of a segment, and where in it the block begins.
 pub type Place = (u32, u32);
 
-#[derive(Debug, Default)]
-struct Generations {
-    young: HashMap<Place, Bytes>,
-    old: HashMap<Place, Bytes>,
-    young_bytes: usize,
-    max_bytes: usize,
+impl MemBytes for Place {
+    fn mem_bytes(&self) -> usize {
+        size_of::<Self>()
+    }
+}
+
+impl MemBytes for Bytes {
+    fn mem_bytes(&self) -> usize {
+        self.len()
+    }
 }
 
 #[derive(Debug)]
 pub struct BlockCache {
-    blocks: Mutex<Generations>,
+    blocks: Mutex<Recent<Place, Bytes>>,
 }
 
 impl BlockCache {
     pub fn new(max_bytes: usize) -> Self {
-        Self { blocks: Mutex::new(Generations { max_bytes, ..Generations::default() }) }
+        Self { blocks: Mutex::new(Recent::new(max_bytes)) }
     }
 
     /// A cache that has too much shrinks as it is used.
     pub fn set_max_bytes(&self, max_bytes: usize) {
-        self.lock().max_bytes = max_bytes;
+        self.lock().set_max_bytes(max_bytes);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Generations> {
+    fn lock(&self) -> MutexGuard<'_, Recent<Place, Bytes>> {
         self.blocks.lock().unwrap_or_else(|p| p.into_inner())
     }
 
     pub fn get(&self, place: Place) -> Option<Bytes> {
-        let mut blocks = self.lock();
-        if let Some(found) = blocks.young.get(&place) {
-            return Some(found.clone());
-        }
-        let found = blocks.old.remove(&place)?;
-        Self::put(&mut blocks, place, found.clone());
-        Some(found)
+        self.lock().get(&place)
     }
 
     pub fn insert(&self, place: Place, block: Bytes) {
-        Self::put(&mut self.lock(), place, block);
-    }
-
-    fn put(blocks: &mut Generations, place: Place, block: Bytes) {
-        blocks.young_bytes += block.len();
-        blocks.young.insert(place, block);
-        if blocks.young_bytes > blocks.max_bytes / 2 {
-            blocks.old = std::mem::take(&mut blocks.young);
-            blocks.young_bytes = 0;
-        }
+        self.lock().insert(place, block);
     }
 
     /// Forgets the blocks of segments whose space is used again.
     pub fn forget(&self, gone: impl Fn(u32) -> bool) {
-        let blocks = &mut *self.lock();
-        for generation in [&mut blocks.young, &mut blocks.old] {
-            generation.retain(|(cell, _), _| !gone(*cell));
+        self.lock().retain(|(cell, _)| !gone(*cell));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_insertion_frees_only_a_few_blocks() {
+        let block: std::sync::Arc<[u8]> = vec![0; 100].into();
+        let (cache, held) = (BlockCache::new(100_000), || std::sync::Arc::strong_count(&block));
+        for n in 0..5000 {
+            let before = held();
+            cache.insert((n, 0), Bytes::from_owner(block.clone()));
+            assert!((before - 1..=1000).contains(&held()), "{n}");
         }
-        blocks.young_bytes = blocks.young.values().map(Bytes::len).sum();
     }
 }
