@@ -140,6 +140,7 @@ def a_device_with_a_file_system_is_refused_until_it_is_wiped(t):
         c.store('mkfs', '--dir', c.osd(1), '--block', disk)
         c.start('osd.1')
         c.wait('the new OSD', lambda: c.json('osd', 'stat')['num_up_osds'] == 2)
+        assert 'ceph_bluestore' in c.run('blkid', '-p', disk).text, 'other programs see that it is used'
 
 
 @test

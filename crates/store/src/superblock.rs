@@ -18,6 +18,9 @@ use crate::raw::{self, DeviceError, Role};
 pub const FORMAT: u32 = 6;
 const READABLE: [u32; 5] = [2, 3, 4, 5, FORMAT];
 const FIRST_LINE: &str = "spirula store, format";
+/// The line before it on a raw device. Programs that look for unused disks (`blkid`, `mkfs`, `ceph-volume`) know it, and no
+/// signature of ours.
+pub(crate) const SIGNATURE: &str = "bluestore block device\n";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Superblock {
@@ -104,9 +107,9 @@ impl Superblock {
         Ok((superblock, fields.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()))
     }
 
-    /// Whether these bytes begin as a superblock does.
+    /// Whether these bytes begin as a superblock does, after the [`SIGNATURE`] or without it.
     pub(crate) fn begins(bytes: &[u8]) -> bool {
-        bytes.starts_with(FIRST_LINE.as_bytes())
+        bytes.strip_prefix(SIGNATURE.as_bytes()).unwrap_or(bytes).starts_with(FIRST_LINE.as_bytes())
     }
 
     /// The superblock of the store in `dir`, or on the device that is linked there.
@@ -129,8 +132,9 @@ impl Superblock {
         let mut head = Vec::new();
         // A raw device begins with the same text.
         let file = File::open(dir.join("superblock")).or_else(|_| File::open(dir.join(Role::Block.link())));
-        let read = file.and_then(|file| file.take(FIRST_LINE.len() as u64 + 8).read_to_end(&mut head));
+        let read = file.and_then(|file| file.take(512).read_to_end(&mut head));
         let text = read.map(|_| String::from_utf8_lossy(&head)).unwrap_or_default();
+        let text = text.strip_prefix(SIGNATURE).unwrap_or(&text);
         let format = text.lines().next().and_then(|line| line.strip_prefix(FIRST_LINE)?.trim().parse::<u32>().ok());
         format.is_some_and(|format| format < FORMAT)
     }

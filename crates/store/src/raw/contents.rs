@@ -141,7 +141,11 @@ const UNKNOWN: &str = "unknown data";
 const MARGIN: u64 = AREA;
 
 fn signature(device: &dyn BlockDevice) -> io::Result<Option<&'static str>> {
-    for (at, bytes, what) in SIGNATURES {
+    let mut head = vec![0; device.len().min(512) as usize];
+    device.read_at(0, &mut head)?;
+    // A store has BlueStore's signature too.
+    let is_store = Superblock::begins(&head);
+    for (at, bytes, what) in SIGNATURES.into_iter().filter(|(at, ..)| !is_store || *at != 0) {
         let mut found = vec![0; bytes.len()];
         if at + bytes.len() as u64 <= device.len() {
             device.read_at(at, &mut found)?;

@@ -7,7 +7,7 @@ use std::io;
 
 use crate::aligned::{ALIGN, AlignedBuf};
 use crate::device::BlockDevice;
-use crate::superblock::{Fields, Superblock, SuperblockError};
+use crate::superblock::{Fields, SIGNATURE, Superblock, SuperblockError};
 
 /// Space for a superblock.
 pub const AREA: u64 = 1 << 20;
@@ -80,6 +80,9 @@ pub struct Label {
     pub others: Vec<Role>,
     /// Only on the main device.
     pub kv: KvSpace,
+    /// Whether it begins with the [`SIGNATURE`]. A device that was formatted without it stays so, because the program that did
+    /// that would take it for BlueStore.
+    pub has_signature: bool,
 }
 
 impl Label {
@@ -105,11 +108,13 @@ impl Label {
                 fields.insert(format!("kv on {}", on.link()), pieces.join(" "));
             }
         }
-        self.superblock.to_text_with(&fields)
+        let signature = if self.has_signature { SIGNATURE } else { "" };
+        signature.to_owned() + &self.superblock.to_text_with(&fields)
     }
 
     fn from_text(text: &str) -> Result<Self, SuperblockError> {
-        let (superblock, fields) = Superblock::from_text_with(text)?;
+        let after_signature = text.strip_prefix(SIGNATURE);
+        let (superblock, fields) = Superblock::from_text_with(after_signature.unwrap_or(text))?;
         let bad = || SuperblockError::Damaged("a field of its device is missing or malformed");
         let field = |name: &str| fields.get(name).map(String::as_str).ok_or_else(bad);
         let number = |name: &str| field(name)?.parse::<u64>().map_err(|_| bad());
@@ -121,6 +126,7 @@ impl Label {
             generation: if fields.contains_key("generation") { number("generation")? } else { 0 },
             others: field("other_devices")?.split_whitespace().map(role).collect::<Result<_, _>>()?,
             kv: KvSpace::default(),
+            has_signature: after_signature.is_some(),
             superblock,
         };
         if label.role == Role::Block {
@@ -274,7 +280,8 @@ mod tests {
         let pieces = [(0, Role::Db, 7000), (16, Role::Block, 9000), (32, Role::Block, 8000), (48, Role::Db, 8000)];
         let pieces = pieces.map(|(at, on, first)| piece(at, on, first)).into();
         let kv = KvSpace { len: 1 << 20, segment: 16, pieces };
-        Label { superblock, role: Role::Block, created: 5, written: 1, generation: 3, others: vec![Role::Db], kv }
+        let others = vec![Role::Db];
+        Label { superblock, role: Role::Block, created: 5, written: 1, generation: 3, others, kv, has_signature: true }
     }
 
     fn found(device: &SimDevice) -> u64 {
@@ -325,6 +332,17 @@ mod tests {
             let once = cut(&whole, 2, ops / 4);
             let before = found(&once.block);
             assert!(found(&cut(&once, before + 1, ops % 4).block) >= before, "{ops}");
+        }
+    }
+
+    #[test]
+    fn a_label_is_written_again_with_the_first_line_that_it_had() {
+        for (has_signature, first_line) in [(true, "bluestore block device\n"), (false, "spirula store, format")] {
+            let device = SimDevice::default();
+            device.set_len(64 << 20).unwrap();
+            Label { has_signature, ..label() }.write(&device).unwrap();
+            let Found::Label(found) = read(&device).unwrap() else { panic!("no label") };
+            assert!(found.to_text().starts_with(first_line));
         }
     }
 

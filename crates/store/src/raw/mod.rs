@@ -188,6 +188,7 @@ impl Disks {
                 generation: 0,
                 others: others.clone(),
                 kv: KvSpace::default(),
+                has_signature: true,
             }
         };
         self.0.iter().for_each(|(.., device)| discard::all(&**device));

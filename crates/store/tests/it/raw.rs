@@ -141,6 +141,21 @@ fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
 }
 
 #[test]
+fn a_store_is_told_from_bluestore_although_it_has_its_signature() {
+    let lab = Lab::new("signature");
+    let (dir, device) = (lab.store("osd.1"), lab.path("osd.1.disk"));
+    let holds = || store::contents(&device).unwrap().to_string();
+    let head = fs::read(&device).unwrap()[..4096].to_vec();
+    assert!(head.starts_with(b"bluestore block device\n") && holds().starts_with("the store of osd.1"));
+    assert!(!store::Superblock::will_be_converted(&dir));
+    // As `wipefs` does.
+    overwrite(&device, 0, &[0; 22]);
+    assert!(holds().contains("the beginning was overwritten"), "{}", holds());
+    overwrite(&device, 0, format!("bluestore block device\n{}\n", Uuid::from_random([1; 16])).as_bytes());
+    assert_eq!(holds(), "an OSD of Ceph (BlueStore)");
+}
+
+#[test]
 fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line() {
     let lab = Lab::new("wrong");
     let dir = lab.store("osd.1");
