@@ -171,6 +171,24 @@ def an_osd_that_is_filled_again_shares_the_data_of_snapshots(t: Cluster) -> None
 
 
 @test
+def an_osd_that_is_filled_again_shares_the_last_blocks_of_small_objects(t: Cluster) -> None:
+    with Lab(t.binary) as c:
+        c.pool('p', pgs=1)
+        c.put('p', 'o', os.urandom(5000))
+        for n in range(5):
+            c.rados('-p', 'p', 'mksnap', 's%d' % n)
+            c.rados('-p', 'p', 'setxattr', 'o', 'n', n)
+        c.stop('osd.2')
+        os.rename(os.path.join(c.dir, 'osd.2', 'store'), os.path.join(c.dir, 'old'))
+        c.start('osd.2')
+        c.wait('osd.2 to be up', lambda: c.json('osd', 'stat')['num_up_osds'] == 3)
+        c.wait_clean()
+        stats = lambda: next(pool['stats'] for pool in c.json('df', 'detail')['pools'] if pool['name'] == 'p')
+        c.wait('statistics', lambda: stats()['stored_raw'] == 3 * 6 * 5000)
+        assert stats()['data_bytes_used'] == 3 * 8192, stats()
+
+
+@test
 def an_osd_that_missed_scattered_writes_after_snapshots_keeps_their_data_shared(t: Cluster) -> None:
     import rados
     mib = 1 << 20

@@ -22,8 +22,10 @@ fn settings(pool: &PgPool, cfg: &Config) -> Option<Compression> {
     };
     let size = |name, default| {
         let own = pool.opts.get_i64(name).and_then(|size| u64::try_from(size).ok());
-        own.or_else(|| Some(cfg.u64(default))).filter(|size| *size > 0).unwrap_or(BLOB_SIZE)
+        own.or_else(|| Some(cfg.u64(default))).filter(|size| *size > 0)
     };
+    let max_blob_size = size("compression_max_blob_size", "bluestore_compression_max_blob_size").unwrap_or(BLOB_SIZE);
+    let min_blob_size = size("compression_min_blob_size", "bluestore_compression_min_blob_size");
     let mode = text("compression_mode").unwrap_or_else(|| cfg.str("bluestore_compression_mode"));
     let algorithm = text("compression_algorithm").unwrap_or_else(|| cfg.str("bluestore_compression_algorithm"));
     let ratio = pool.opts.get_f64("compression_required_ratio");
@@ -32,8 +34,8 @@ fn settings(pool: &PgPool, cfg: &Config) -> Option<Compression> {
         mode,
         algorithm: Algorithm::from_name(algorithm)?,
         required_ratio: ratio.unwrap_or_else(|| cfg.f64("bluestore_compression_required_ratio")),
-        min_blob_size: size("compression_min_blob_size", "bluestore_compression_min_blob_size"),
-        max_blob_size: size("compression_max_blob_size", "bluestore_compression_max_blob_size"),
+        min_blob_size: min_blob_size.unwrap_or(BLOB_SIZE.min(max_blob_size)),
+        max_blob_size,
     })
 }
 
@@ -51,5 +53,23 @@ impl Osd {
             self.compression = now.clone();
             cx.out.push(Output::Compress(now));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_maximum_lowers_the_default_size_of_other_pieces() {
+        let mut pool = PgPool::default();
+        pool.opts.set("compression_mode", Some(PoolOptValue::Str("force".into())));
+        let mut sizes_with = |name, size| {
+            pool.opts.set(name, Some(PoolOptValue::Int(size)));
+            settings(&pool, &Config::daemon()).map(|how| (how.min_blob_size, how.max_blob_size))
+        };
+        assert_eq!(sizes_with("compression_max_blob_size", 1 << 17), Some((BLOB_SIZE, 1 << 17)));
+        assert_eq!(sizes_with("compression_max_blob_size", 1 << 14), Some((1 << 14, 1 << 14)));
+        assert_eq!(sizes_with("compression_min_blob_size", 1 << 13), Some((1 << 13, 1 << 14)));
     }
 }

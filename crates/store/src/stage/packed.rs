@@ -120,8 +120,11 @@ impl Stage<'_> {
     }
 
     /// Stores the rest of an extent as plain blocks as soon as these take no more space than the extent, which is free
-    /// then unless others have it. So an object that is overwritten piece by piece never takes more space than it would
-    /// without compression, until the disk is almost full.
+    /// then. So an object that is overwritten piece by piece never takes more space than it would without compression,
+    /// until the disk is almost full.
+    ///
+    /// An extent that a clone has too stays in use, so this waits until the rest takes half as much. It then copies less than
+    /// was overwritten. Never doing it would leave almost whole extents unused once the clones are gone.
     pub(super) fn unpack_rests(&mut self, onode: &mut Onode) -> Result<()> {
         for (number, extent) in std::mem::take(&mut self.torn) {
             let chunk = if onode.chunked { &self.chunk_of(onode, number)?.0 } else { &onode.inline };
@@ -130,9 +133,10 @@ impl Stage<'_> {
                 _ => None,
             };
             let rest: Vec<(u64, u64)> = chunk.blocks_in(&extent).filter_map(place).collect();
+            let rest_max = extent.stored_blocks() / if self.is_shared(&extent)? { 2 } else { 1 };
             // Nobody has counted these blocks when the write was admitted, and a snapshot may keep the extent.
             let spare = || self.shared.spare_blocks_for_optional(self.state);
-            if (1..=extent.stored_blocks()).contains(&(rest.len() as u64)) && rest.len() as u64 <= spare() {
+            if (1..=rest_max).contains(&(rest.len() as u64)) && rest.len() as u64 <= spare() {
                 self.unpack_rest(onode, &extent, &rest)?;
             }
         }

@@ -28,6 +28,16 @@ impl Stage<'_> {
         Ok(self.owners.get_mut(&group).expect("just put there"))
     }
 
+    /// Whether another chunk has the extent, too.
+    pub(super) fn is_shared(&mut self, extent: &Extent) -> Result<bool> {
+        let (group, bit) = place(extent.place());
+        Ok(self.may_have_owners(group) && self.owners(group)?.0.blocks() & bit != 0)
+    }
+
+    fn may_have_owners(&self, group: u32) -> bool {
+        self.state.may_share_blocks || self.owners.contains_key(&group)
+    }
+
     /// Takes a block from an object. It is free unless others have it, too.
     pub(super) fn give_up(&mut self, phys: Phys) -> Result<()> {
         if self.take_owner(phys)? {
@@ -49,7 +59,7 @@ impl Stage<'_> {
     /// Whether the block still has an owner.
     fn take_owner(&mut self, phys: Phys) -> Result<bool> {
         let (group, bit) = place(phys);
-        if self.state.may_share_blocks || self.owners.contains_key(&group) {
+        if self.may_have_owners(group) {
             let (owners, dirty) = self.owners(group)?;
             if owners.remove(bit) == 0 {
                 *dirty = true;
@@ -151,7 +161,7 @@ impl Stage<'_> {
     }
 
     /// Makes a range of an object the same as a range of `source`, which may be the same object. Whole blocks are shared,
-    /// the rest is copied.
+    /// and so is the last one if both objects end in the range. The rest is copied.
     pub(super) fn clone_range(
         &mut self,
         dest: SlotId,
@@ -161,8 +171,11 @@ impl Stage<'_> {
         dest_off: u64,
     ) -> Result<()> {
         let end = off.saturating_add(len);
+        // Beyond an object's end, its last block has zeros.
+        let both_end = source.size <= end && self.onode(dest).is_some_and(|onode| onode.size <= dest_off + len);
+        let end_block = if both_end { u64::MAX } else { end / BLOCK };
         let whole = match off % BLOCK == dest_off % BLOCK {
-            true => off.div_ceil(BLOCK)..(end / BLOCK).min(source.size.div_ceil(BLOCK)),
+            true => off.div_ceil(BLOCK)..end_block.min(source.size.div_ceil(BLOCK)),
             false => 0..0,
         };
         let mut blocks = Vec::new();

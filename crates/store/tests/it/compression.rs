@@ -274,6 +274,37 @@ fn clones_share_extents_which_are_free_when_nobody_has_any_of_their_blocks() {
 }
 
 #[test]
+fn small_writes_after_a_clone_copy_less_than_they_overwrite() {
+    let (disk, store) = new_store();
+    let mut data = text(1, 16 * BLOCK).to_vec();
+    change(&store, vec![write(0, 0, &data.clone().into()), clone(0, 1)]);
+    let before = space(&store).allocated;
+    for n in 0..15 {
+        let new = text(n, BLOCK);
+        data[(n * BLOCK) as usize..][..BLOCK as usize].copy_from_slice(&new);
+        change(&store, vec![write(0, n * BLOCK, &new)]);
+        let added = space(&store).allocated - before;
+        assert!(added < 2 * (n + 1) * BLOCK, "{added} bytes after {} writes", n + 1);
+    }
+    change(&store, vec![remove(1)]);
+    assert_eq!(space(&store).allocated, 16 * BLOCK);
+    assert!(read(&store, 0) == data);
+    assert_sound(&disk, store);
+}
+
+#[test]
+fn a_range_to_the_end_of_a_small_compressed_object_takes_no_space() {
+    let (disk, store) = new_store();
+    let data = text(1, 30_000);
+    change(&store, vec![write(0, 0, &data)]);
+    let before = space(&store).allocated;
+    let range = TxOp::CloneRange { coll: pg(0), oid: object(0), dest: object(1), off: 0, len: 30_000, dest_off: 0 };
+    change(&store, vec![range]);
+    assert_eq!((space(&store).allocated, read(&store, 1)), (before, data.to_vec()));
+    assert_sound(&disk, store);
+}
+
+#[test]
 fn ranges_share_extents_wherever_they_are_put() {
     let (disk, store) = new_store();
     let mut model = text(1, 64 * BLOCK).to_vec();

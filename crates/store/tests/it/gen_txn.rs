@@ -213,7 +213,12 @@ pub fn op(rng: &mut Rng) -> TxOp {
         36 => TxOp::OmapClear { coll, oid },
         37 => TxOp::MoveRename { coll, oid, dest_coll: coll_of(rng, &dest), dest },
         38..40 => TxOp::Clone { coll, oid, dest },
-        40..42 => TxOp::CloneRange { coll, oid, dest, off: offset(rng), len: length(rng), dest_off: offset(rng) },
+        40 => TxOp::CloneRange { coll, oid, dest, off: offset(rng), len: length(rng), dest_off: offset(rng) },
+        // In the same place, as recovery does it.
+        41 => {
+            let off = offset(rng);
+            TxOp::CloneRange { coll, oid, dest, off, len: length(rng), dest_off: off }
+        }
         // Whole blocks, as a replica writes them.
         42..45 => {
             let (fill, len) = (rng.next(), 4096 * (1 + rng.below(4)));

@@ -1,7 +1,7 @@
 //! Clones share blocks with their source.
 
 use bytes::Bytes;
-use os::{Coll, ObjectRead, Transaction, TxOp};
+use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{BlockDevice, Store, fsck_devices};
 
@@ -119,6 +119,32 @@ fn ranges_share_whole_blocks_and_an_object_may_share_with_itself() {
     assert_eq!(allocated(&store), before);
     assert_eq!(store.read(COLL, &object(0), 0, u64::MAX).unwrap().unwrap(), vec![1; 10 * BLOCK as usize]);
     change(&store, TxOp::Remove { coll: COLL, oid: object(0) });
+    store.close().unwrap();
+    assert_eq!(fsck_devices(&disk.devices(), &superblock()), []);
+}
+
+#[test]
+fn a_partial_last_block_is_shared_only_if_both_objects_end_in_the_range() {
+    const SIZE: u64 = BLOCK + 100;
+    let (disk, store) = new_store();
+    let mut model = MemStore::new();
+    model.apply(&first_txn()).unwrap();
+    let mut both = |op: TxOp| {
+        model.apply(&Transaction { ops: vec![op.clone()] }).unwrap();
+        change(&store, op);
+        assert_eq!(store.read(COLL, &object(1), 0, u64::MAX), model.read(COLL, &object(1), 0, u64::MAX));
+    };
+    // The source was longer once.
+    both(write(0, 0, 1, 2 * BLOCK));
+    both(TxOp::Truncate { coll: COLL, oid: object(0), size: SIZE });
+    let before = allocated(&store);
+    for (len, dest_size) in [SIZE - 1, SIZE, SIZE + 1].into_iter().flat_map(|len| [1, len, len + 1].map(|n| (len, n))) {
+        both(write(1, 0, 2, dest_size));
+        both(TxOp::CloneRange { coll: COLL, oid: object(0), dest: object(1), off: 0, len, dest_off: 0 });
+        assert_eq!(allocated(&store) == before, len >= SIZE && dest_size <= len, "{len} of {dest_size}");
+        both(TxOp::Truncate { coll: COLL, oid: object(1), size: 2 * BLOCK });
+        both(TxOp::Remove { coll: COLL, oid: object(1) });
+    }
     store.close().unwrap();
     assert_eq!(fsck_devices(&disk.devices(), &superblock()), []);
 }
