@@ -36,6 +36,8 @@ pub struct Found {
     pub inc: BTreeMap<Epoch, Bytes>,
     /// The epochs of which an OSD has a full map or an incremental that cannot be read.
     pub unreadable: BTreeSet<Epoch>,
+    /// The last epoch of which OSDs have different maps; 0 if there is none. Only later maps are used.
+    pub disputed: Epoch,
 }
 
 /// Two OSDs have different maps under one epoch, so one of them has followed monitors that had lost maps.
@@ -46,21 +48,28 @@ pub struct Fork {
     pub modified: [UTime; 2],
 }
 
+impl Fork {
+    fn between((epoch, ours, theirs): (Epoch, &Bytes, &Bytes)) -> Option<Self> {
+        // Versions may encode the same map differently.
+        let modified = |map| Some(decode::<OsdMap>(epoch, map).ok()?.modified);
+        let modified = (ours != theirs).then(|| Some([modified(ours)?, modified(theirs)?]))??;
+        (modified[0] != modified[1]).then_some(Self { epoch, modified })
+    }
+}
+
 impl Found {
-    /// Adds the maps of another OSD.
+    /// Adds the maps of another OSD. Old ones may differ, if the OSDs have followed the same monitors since: the first release
+    /// let them do that.
     ///
     /// # Errors
-    /// The first epoch in which they contradict these. Nothing is added then.
+    /// If the newest map that both have differs. Nothing is added then.
     pub fn add(&mut self, other: Self) -> Result<(), Fork> {
-        for (&epoch, theirs) in &other.full {
-            // Versions may encode the same map differently.
-            let Some(ours) = self.full.get(&epoch).filter(|ours| *ours != theirs) else { continue };
-            if let [Ok(ours), Ok(theirs)] = [ours, theirs].map(|map| decode::<OsdMap>(epoch, map))
-                && ours.modified != theirs.modified
-            {
-                return Err(Fork { epoch, modified: [ours.modified, theirs.modified] });
-            }
+        let mut common =
+            other.full.iter().rev().filter_map(|(epoch, theirs)| Some((*epoch, self.full.get(epoch)?, theirs)));
+        if let Some(fork) = common.next().and_then(Fork::between) {
+            return Err(fork);
         }
+        self.disputed = self.disputed.max(common.find_map(Fork::between).map_or(0, |fork| fork.epoch));
         for (known, more) in [(&mut self.full, other.full), (&mut self.inc, other.inc)] {
             more.into_iter().for_each(|(epoch, map)| _ = known.entry(epoch).or_insert(map));
         }
@@ -132,7 +141,7 @@ pub fn rebuild(found: &Found, who: &Identity) -> Result<((Epoch, Epoch), Transac
     }
     // Go back until a map is missing: OSDs need all epochs without gaps.
     let mut first = newest;
-    while first > 1 && found.inc.contains_key(&first) && found.full.contains_key(&(first - 1)) {
+    while first > found.disputed + 1 && found.inc.contains_key(&first) && found.full.contains_key(&(first - 1)) {
         decode::<Incremental>(first, &found.inc[&first])?;
         decode::<OsdMap>(first - 1, &found.full[&(first - 1)])?;
         first -= 1;
@@ -243,6 +252,16 @@ mod tests {
         assert!(matches!(ours.add(theirs), Err(Fork { epoch: 2, .. })));
         assert_eq!(ours.full.len(), 2);
         assert_eq!((ours.add(found()), ours.full.len()), (Ok(()), 3));
+    }
+
+    #[test]
+    fn maps_up_to_an_old_difference_are_left_out_if_later_ones_agree() {
+        let (mut ours, mut theirs) = (found(), found());
+        let mut map: OsdMap = decode(1, &theirs.full[&1]).expect("a map");
+        map.modified.sec += 1;
+        theirs.full.insert(1, map.encode_canonical());
+        assert_eq!((ours.add(theirs), ours.add(found())), (Ok(()), Ok(())));
+        assert_eq!(rebuild(&ours, &who()).map(|(epochs, _)| epochs), Ok((2, 3)));
     }
 
     #[test]

@@ -76,6 +76,7 @@ impl Osd {
             || self.mon.conn().is_none()
             || map.epoch == 0
             || map.epoch < self.cluster_maps.newest
+            || self.cluster_maps.awaited_until.is_some_and(|until| cx.now.mono < until)
         {
             return;
         }
@@ -299,6 +300,26 @@ mod tests {
         down.new_state.insert(0, osd_state::UP);
         let (mut osd, _) = learn(osd, &store, down, 3);
         assert_eq!(boot_epoch(&mut osd), Some(3));
+    }
+
+    #[test]
+    fn an_osd_boots_when_the_monitors_have_shown_the_same_map_or_none_for_a_while() {
+        let mut exists = Incremental::new(Uuid::default(), 2);
+        exists.new_state.insert(0, osd_state::EXISTS);
+        let forked = Incremental { modified: types::UTime { sec: 1, nsec: 0 }, ..exists.clone() };
+        for (shown, secs, boots) in
+            [(None, 1, false), (None, 5, true), (Some(&exists), 1, true), (Some(&forked), 1, false)]
+        {
+            let (osd, store) = osd();
+            let (mut osd, _) = learn(osd, &store, exists.clone(), 1);
+            open_session(&mut osd);
+            osd.await_first_map(&Cx { now: at(1), store: &store, out: &mut Vec::new() });
+            match shown {
+                Some(inc) => (osd, _) = learn(osd, &store, inc.clone(), secs),
+                None => osd.try_boot(&mut Cx { now: at(secs), store: &store, out: &mut Vec::new() }),
+            }
+            assert_eq!(matches!(osd.state, State::Booting { .. }), boots, "{:?} after {secs} s", osd.state);
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //!
 //! The OSD subscribes to maps from its own epoch on, so each session with a monitor begins with a map that it can compare.
 
+use std::time::Duration;
+
 use messages::MOSDMap;
 use node::{Level, Output};
 use osdmap::Incremental;
@@ -16,6 +18,9 @@ use crate::maps::decode_map;
 const CAUSE: &str =
     "they were restored from an older copy, or rebuilt without this OSD; `spirula explain` says what helps";
 
+/// Monitors that are behind the OSD send no map. It boots after this time, so that they can refuse it and say why.
+const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// When the message's map of this epoch was made.
 fn modified(m: &MOSDMap, epoch: Epoch) -> Option<UTime> {
     match m.incremental_maps.get(&epoch) {
@@ -25,6 +30,11 @@ fn modified(m: &MOSDMap, epoch: Epoch) -> Option<UTime> {
 }
 
 impl Osd {
+    /// To be called when a session with a monitor begins: the OSD must not be marked up before it has compared the maps.
+    pub(crate) fn await_first_map(&mut self, cx: &Cx) {
+        self.cluster_maps.awaited_until = Some(cx.now.mono + FIRST_MAP_TIMEOUT);
+    }
+
     /// Ends the process if these maps from a monitor contradict ours, and says whether it has.
     pub(crate) fn stop_if_forked(&mut self, cx: &mut Cx, m: &MOSDMap) -> bool {
         let Some(ours) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return false };

@@ -1,6 +1,7 @@
 //! New OSD maps: how they reach this OSD and its PGs, and how they are passed on to peers and clients that lack them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use messages::MOSDMap;
 use node::{ConnId, Endpoint, Level, Output};
@@ -22,6 +23,8 @@ pub(crate) struct ClusterMaps {
     requested: Epoch,
     /// An incremental from the monitors did not apply, so they were asked for a full map. It may skip epochs.
     full_requested: bool,
+    /// The session with the monitors has brought no map yet. The OSD does not boot before it does, or before this time.
+    pub awaited_until: Option<Duration>,
 }
 
 impl Osd {
@@ -50,6 +53,7 @@ impl Osd {
         }
         if from_mon {
             self.cluster_maps.oldest = self.cluster_maps.oldest.max(m.oldest_map);
+            self.cluster_maps.awaited_until = None;
         }
         self.cluster_maps.newest = self.cluster_maps.newest.max(m.newest_map);
         let Some(maps) = &mut self.maps else { return };
@@ -77,7 +81,8 @@ impl Osd {
             return self.request_next_maps(cx);
         }
         if added.maps.is_empty() {
-            return;
+            // It may have waited to compare its newest map.
+            return self.try_boot(cx);
         }
         self.cluster_maps.full_requested = false;
         self.notice_outdated_store(cx, &mut added.txn);

@@ -33,6 +33,7 @@ impl Conn {
 impl Osd {
     pub(crate) fn connected(&mut self, cx: &mut Cx, conn: ConnId, via: Endpoint, mut peer: Peer, incoming: bool) {
         if !incoming && self.mon.connected(conn, &peer, cx.out) {
+            self.await_first_map(cx);
             // Whatever was sent in the last session may have been lost.
             self.heartbeats.report_again();
             self.request_up_thru(cx);
