@@ -228,6 +228,20 @@ fn v1_addrs(conf: &Conf) -> SortedMap<String, EntityAddr> {
     conf.sections().filter_map(addr).collect()
 }
 
+/// A cluster's only monitor must not begin an empty store: it would wait for others for ever.
+fn check_has_store(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
+    let (data, store) = (dir.data(daemon), osd_folder::store_of(&dir.data(daemon)));
+    if matches!(Superblock::read(&store), Err(SuperblockError::Missing)) {
+        osd_folder::check_mounted(&data)?;
+        anyhow::bail!(
+            "{} holds no store, and there is no other monitor: put it back or, if it is lost, stop the OSDs and make a new one \
+             from their maps (`spirula mon rebuild --help`)",
+            store.display()
+        );
+    }
+    Ok(())
+}
+
 fn run_mon(dir: &ClusterDir, daemon: &Daemon, name: &str) -> Result<i32> {
     let common = common(dir, daemon)?;
     let mut endpoints = addresses::listen(|| mon_endpoints(dir, &common, daemon), |why| wait_for_network(dir, why))?;
@@ -245,6 +259,10 @@ fn run_mon(dir: &ClusterDir, daemon: &Daemon, name: &str) -> Result<i32> {
     let data = dir.data(daemon);
     let founders_file = data.join(cli::create::FOUNDERS);
     let founders = std::fs::read_to_string(&founders_file).unwrap_or_default();
+    let is_alone = common.mons.iter().all(|mon| mon.sock == endpoints.addr(Endpoint::Public).sock);
+    if is_alone && founders.is_empty() {
+        check_has_store(dir, daemon)?;
+    }
     let (disk, queue) = open_store(dir, common.fsid, MON_STORE_BYTES, daemon, &common, founders.trim())?;
     // The store has recorded the founders.
     let _ = std::fs::remove_file(&founders_file).and_then(|()| store::durable::sync_parent(&founders_file));

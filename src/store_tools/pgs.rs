@@ -129,6 +129,9 @@ pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
     };
     cli::say!("osd.{whoami} has {objects} objects of PG {pgid} ({version})");
     cli::say!("other OSDs of the PG at epoch {}: {others}", offline.map.epoch);
+    cli::say!(
+        "after a removal, start osd.{whoami} while the other OSDs of its PGs are up: any of them may wait for those"
+    );
     if !yes {
         cli::say!("nothing was removed; use --yes to remove this copy");
         return Ok(0);

@@ -255,6 +255,30 @@ def a_monitor_that_lost_its_store_comes_back_by_itself(t):
 
 
 @test
+def up_says_what_helps_if_the_only_monitor_has_no_store_or_other_maps_than_the_osds(t):
+    with Cluster(t.binary) as c:
+        mon, backup = os.path.join(c.dir, 'mon.a'), os.path.join(c.folder, 'backup')
+        c.down()
+        run(['cp', '-a', '--sparse=always', mon, backup])
+        c.up()
+        c.pool('p')
+        c.wait_clean()
+        epoch = c.json('osd', 'stat')['epoch']
+        c.down()
+        shutil.rmtree(os.path.join(mon, 'store'))
+        assert 'spirula mon rebuild' in c.up(rc=1, timeout=20).errors
+        shutil.rmtree(mon)
+        os.rename(backup, mon)
+        c.start('mon.a')
+        while c.json('osd', 'stat')['epoch'] < epoch + 10:
+            for verb in 'set', 'unset':
+                c.ask('osd', verb, 'noscrub')
+        said = c.up(rc=1).errors
+        assert said.count('restored from an older copy') == 3 and 'no OSD is running' in said, said
+        assert c.json('osd', 'stat')['num_up_osds'] == 0
+
+
+@test
 def a_name_or_an_address_is_given_to_one_monitor_only(t):
     with Cluster(t.binary, ['--mons', '3', '--osds', '1']) as c:
         wait_quorum(c, 3)

@@ -190,7 +190,7 @@ pub fn wait_healthy(dir: &ClusterDir) -> Result<String> {
         }
         interrupt::check()?;
         if start.elapsed() > HEALTH_TIMEOUT {
-            bail!("still {status} after {} s: `spirula ceph health detail` says why", HEALTH_TIMEOUT.as_secs());
+            bail!("still {status} after {} s: `spirula explain --dir {dir}` says why", HEALTH_TIMEOUT.as_secs());
         }
         std::thread::sleep(POLL);
     }

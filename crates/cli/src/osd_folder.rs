@@ -89,8 +89,17 @@ const MOUNT_MARK: &str = "store.mounted";
 
 fn is_mount_point(folder: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
-    let [own, parent] = [folder, &folder.join("..")].map(|path| std::fs::metadata(path).ok().map(|meta| meta.dev()));
+    let device = |path: &Path| std::fs::metadata(path).ok().map(|meta| meta.dev());
+    let [own, parent] = [folder, &folder.join("..")].map(|path| (device(path), mount_id(path)));
     own != parent
+}
+
+/// A bind mount has a number of its own, even if it is on the same device.
+fn mount_id(folder: &Path) -> Option<String> {
+    use std::os::fd::AsRawFd;
+    let opened = std::fs::File::open(folder).ok()?;
+    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", opened.as_raw_fd())).ok()?;
+    info.lines().find(|line| line.starts_with("mnt_id:")).map(str::to_owned)
 }
 
 /// To be called when the store in a daemon's folder is complete. Without the mark, a missing mount goes unnoticed, which is

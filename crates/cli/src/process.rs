@@ -309,14 +309,16 @@ fn why_exited(dir: &ClusterDir, daemon: &Daemon, child: &mut Child, status: Exit
     if !reason.trim().is_empty() {
         return format!("{daemon} does not start: {}", reason.trim());
     }
+    format!("{daemon} exited on startup ({status}){}", last_log_line(dir, daemon))
+}
+
+/// The end of a sentence which says that a daemon has exited.
+pub(crate) fn last_log_line(dir: &ClusterDir, daemon: &Daemon) -> String {
     let path = dir.log_file(daemon);
     let log = std::fs::read(&path).unwrap_or_default();
-    let log = String::from_utf8_lossy(&log);
-    match log.lines().rev().find(|l| !l.trim().is_empty()) {
-        Some(last) => {
-            format!("{daemon} exited on startup ({status}); the last line of {}: {}", path.display(), last.trim())
-        }
-        None => format!("{daemon} exited on startup ({status}) without a message"),
+    match String::from_utf8_lossy(&log).lines().rev().find(|l| !l.trim().is_empty()) {
+        Some(last) => format!("; the last line of {}: {}", path.display(), last.trim()),
+        None => " without a message".to_owned(),
     }
 }
 

@@ -114,12 +114,21 @@ fn up_in(dir: &ClusterDir, args: &UpArgs) -> Result<()> {
     for daemon in &failed {
         complain!("spirula: {:#}", daemon.why);
     }
-    let started_osds = |d: &&Daemon| matches!(d, Daemon::Osd(_)) && !failed.iter().any(|f| f.name == **d);
-    let (osds, running) = (count(&daemons, is_osd), daemons.iter().filter(started_osds).count());
-    if osds > 0 && running == 0 {
-        bail!("no OSD is running in {dir}");
-    }
+    let osds = count(&daemons, is_osd);
+    let mut running: Vec<&Daemon> =
+        daemons.iter().filter(|d| is_osd(d) && !failed.iter().any(|f| f.name == **d)).collect();
+    let check_any_runs = |running: &[&Daemon]| match running.is_empty() && osds > 0 {
+        true => bail!("no OSD is running in {dir}"),
+        false => Ok(()),
+    };
+    check_any_runs(&running)?;
     let health = launch::wait_healthy(dir)?;
+    // Some reasons to stop show only in the monitors' maps.
+    for exited in running.extract_if(.., |osd| process::pid(dir, osd).is_none()) {
+        complain!("spirula: {exited} has exited{}", process::last_log_line(dir, exited));
+    }
+    check_any_runs(&running)?;
+    let running = running.len();
     let enabled = if is_new { dashboard::enable(dir) } else { Ok(()) };
     let page = enabled.and_then(|()| dashboard::address(dir));
     say!(

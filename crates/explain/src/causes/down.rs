@@ -72,7 +72,8 @@ fn served_by_missing_osds(f: &Facts, id: PgId, blocking: &[OsdId]) -> Option<Str
     }
     let (who, are) = (words::osds(&running), words::is(running.len()));
     Some(format!(
-        "{served}; {who} {are} up, but without the store of that time: if it still exists, putting it back helps too"
+        "{served}; {who} {are} up, but with another store than at that time, or after `store remove-pg`: if the old \
+         store still exists, putting it back helps too"
     ))
 }
 
