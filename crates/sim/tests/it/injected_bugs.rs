@@ -7,33 +7,28 @@ use pg::injected_bugs::{Bug, inject};
 use serde_json::json;
 use sim::{Cluster, Plan};
 
-/// What the seeds find with a bug; the first of them that does is enough.
-fn found(bug: Bug, seeds: std::ops::Range<u64>) -> Option<String> {
+/// Asserts that one of the seeds finds a bug with the check that says `expected`. In others, another check may be first.
+fn assert_found(bug: Bug, seeds: std::ops::Range<u64>, expected: &str) {
     inject(Some(bug));
-    let found = seeds.into_iter().find_map(|seed| {
-        let panic = catch_unwind(|| sim::scenario::run(seed)).err()?;
-        Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
-    });
+    let mut panics = seeds.filter_map(|seed| catch_unwind(|| sim::scenario::run(seed)).err());
+    let is_found = panics.any(|panic| panic.downcast_ref::<String>().is_some_and(|text| text.contains(expected)));
     inject(None);
-    found
+    assert!(is_found, "no seed says {expected:?}");
 }
 
 #[test]
 fn an_acknowledgement_before_the_commit_is_found() {
-    let found = found(Bug::AckBeforeCommit, 1..10).expect("it is found");
-    assert!(found.contains("not on the disk"), "{found}");
+    assert_found(Bug::AckBeforeCommit, 1..10, "not on the disk");
 }
 
 #[test]
 fn a_skipped_up_thru_is_found() {
-    let found = found(Bug::SkippedUpThru, 1..10).expect("it is found");
-    assert!(found.contains("accepts writes"), "{found}");
+    assert_found(Bug::SkippedUpThru, 1..10, "accepts writes");
 }
 
 #[test]
 fn a_dropped_dup_is_found() {
-    let found = found(Bug::DroppedDup, 117..180).expect("it is found");
-    assert!(found.contains("no valid order"), "{found}");
+    assert_found(Bug::DroppedDup, 117..180, "no valid order");
 }
 
 #[test]
@@ -93,8 +88,7 @@ fn a_replica_that_serves_after_its_lease_is_found() {
 
 #[test]
 fn a_backfill_that_takes_an_old_version_for_the_newest_is_found() {
-    let found = found(Bug::StaleBackfill, 203..300).expect("it is found");
-    assert!(found.contains("differ"), "{found}");
+    assert_found(Bug::StaleBackfill, 203..300, "differ");
 }
 
 #[test]
@@ -104,8 +98,7 @@ fn a_change_that_recovery_leaves_out_is_found() {
 
 #[test]
 fn a_lost_update_is_found() {
-    let found = found(Bug::LostUpdate, 1..30).expect("it is found");
-    assert!(found.contains("no valid order"), "{found}");
+    assert_found(Bug::LostUpdate, 1..30, "no valid order");
 }
 
 #[test]
@@ -183,8 +176,7 @@ fn found_by(bug: Bug, run: impl Fn(u64) + std::panic::RefUnwindSafe) -> String {
 
 #[test]
 fn a_class_call_that_outlasts_its_failed_operation_is_found() {
-    let found = found(Bug::TornCall, 4..30).expect("it is found");
-    assert!(found.contains("no valid order"), "{found}");
+    assert_found(Bug::TornCall, 4..30, "no valid order");
 }
 
 #[test]
