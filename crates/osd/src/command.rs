@@ -224,6 +224,10 @@ impl Osd {
             }
             return cx.send(conn, Message::new(MCommandReply { r: -EACCES, ..MCommandReply::default() }).with_tid(tid));
         }
+        if self.is_for_another_primary(m) {
+            // The client may have an old map, and would keep asking us. Unlike Ceph, which refuses, we answer for our own copy.
+            self.share_map(cx, conn, 0);
+        }
         let reply = match self.run_command(cx, &m.cmd) {
             Ok(Rendered::Now { status, data }) => MCommandReply { r: 0, rs: status, data: Bytes::from(data) },
             Ok(Rendered::AfterBench(bench)) => return self.start_bench(cx, conn, tid, *bench),
@@ -233,6 +237,11 @@ impl Osd {
             Err((errno, why)) => MCommandReply { r: -errno, rs: why, data: Bytes::new() },
         };
         cx.send(conn, Message::new(reply).with_tid(tid));
+    }
+
+    fn is_for_another_primary(&self, m: &MCommand) -> bool {
+        let pgid = Args::parse(&m.cmd).ok().and_then(|args| args.str("pgid")?.parse::<PgId>().ok());
+        pgid.is_some_and(|pgid| !self.pgs.get(&SpgId::from(pgid)).is_some_and(Pg::is_primary))
     }
 
     /// The admin socket: the same commands, with errors as text.
@@ -479,7 +488,21 @@ impl Osd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{at, osd};
+    use crate::testing::{at, client, osd};
+
+    #[test]
+    fn a_client_that_asks_about_the_pg_of_another_primary_gets_our_map() {
+        let (mut osd, store) = osd();
+        client(&mut osd, 1, None);
+        let maps_sent = [r#"{"prefix":"version"}"#, r#"{"prefix":"query","pgid":"1.0"}"#].map(|text| {
+            let (mut out, m) = (Vec::new(), MCommand { cmd: vec![text.to_owned()], ..MCommand::default() });
+            osd.command(&mut Cx { now: at(1), store: &store, out: &mut out }, ConnId(1), 1, &m);
+            out.iter()
+                .filter(|o| matches!(o, Output::Send { msg, .. } if matches!(msg.body, messages::Body::MOSDMap(_))))
+                .count()
+        });
+        assert_eq!(maps_sent, [0, 1]);
+    }
 
     #[test]
     fn the_admin_socket_answers_in_cephs_words() {
