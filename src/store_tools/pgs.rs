@@ -129,9 +129,7 @@ pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
     };
     cli::say!("osd.{whoami} has {objects} objects of PG {pgid} ({version})");
     cli::say!("other OSDs of the PG at epoch {}: {others}", offline.map.epoch);
-    cli::say!(
-        "after a removal, start osd.{whoami} while the other OSDs of its PGs are up: any of them may wait for those"
-    );
+    cli::say!("after a removal, the other PGs of osd.{whoami} can also stay down until OSDs that are down return");
     if !yes {
         cli::say!("nothing was removed; use --yes to remove this copy");
         return Ok(0);

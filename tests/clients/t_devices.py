@@ -144,6 +144,26 @@ def a_device_with_a_file_system_is_refused_until_it_is_wiped(t):
 
 
 @test
+def old_partitions_and_second_names_of_a_disk_do_not_overlap_a_new_store(t):
+    with Disks() as disks, Lab(t.binary, ['--osds', '1']) as c:
+        disk = disks.make('disk', 128 * MIB)
+        if disk not in disks.loops:
+            from run import Skip
+            raise Skip('there are no loop devices')
+        partition = '/sys/block/{0}/{0}p1'.format(os.path.basename(disk))
+        c.run('addpart', disk, 1, 4096, 4096)
+        try:
+            one_line(c.store('mkfs', '--dir', c.osd(1), '--block', disk, rc=1), 'partx -d ' + disk)
+            subprocess.run(['mkswap', '-q', '-f', disk], check=True)
+            c.store('wipe', disk, '--yes')
+            assert not os.path.exists(partition)
+        finally:
+            c.run('delpart', disk, 1, rc=None)
+        disks.loops.append(c.run('losetup', '--find', '--show', disks.file('disk')).text.strip())
+        one_line(c.store('mkfs', '--dir', c.osd(1), '--block', disk, '--db', disks.loops[-1], rc=1), 'is named twice')
+
+
+@test
 def an_osd_whose_device_shrank_or_is_taken_says_so_in_one_line_and_has_all_data_afterwards(t):
     with Disks() as disks, Lab(t.binary, ['--osds', '2']) as c:
         disk = disks.make('disk', 512 * MIB)

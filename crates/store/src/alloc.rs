@@ -29,7 +29,7 @@ pub const BLOCKS_MAX: u64 = 1 << 38;
 const STRETCH: u64 = 64;
 /// … once they add up to this many.
 pub const RETURN_AFTER: u64 = 16 << 10;
-/// How far a search for such a stretch goes before it takes what it finds.
+/// How far a search for such a stretch goes among holes, and in the space that is kept for long runs.
 const SEARCH_MAX: u64 = 1 << 18;
 /// How many blocks [`Allocator::alloc_apart`] sets aside at a time.
 const APART: u64 = 256;
@@ -179,7 +179,11 @@ impl Allocator {
         while left > 0 {
             let mut start = self.next_free(limit, skips_holes);
             if skips_gaps && left >= STRETCH && !self.is_stretch(start) {
-                let stretch = self.next_stretch(start..limit.min(start + SEARCH_MAX), skips_holes);
+                let near = self.next_stretch(start..limit.min(start + SEARCH_MAX), skips_holes);
+                let end = if skips_holes { 0 } else { limit.min(self.data_end) };
+                let anywhere =
+                    || [start..end, 0..start.min(end)].into_iter().find_map(|all| self.next_stretch(all, false));
+                let stretch = near.or_else(anywhere);
                 skips_gaps = stretch.is_some();
                 start = stretch.unwrap_or(start);
             }
@@ -243,8 +247,8 @@ impl Allocator {
 
     /// The first block of the first free word of the bitmap in a range.
     fn next_stretch(&self, within: Range<Phys>, skips_holes: bool) -> Option<Phys> {
-        let is_usable = |n: &u64| self.used.is_word_empty(*n) && (!skips_holes || self.holes.is_word_empty(*n));
-        (within.start.div_ceil(STRETCH)..within.end / STRETCH).find(is_usable).map(|n| n * STRETCH)
+        let mut free = self.used.empty_words(within.start.div_ceil(STRETCH)..within.end / STRETCH);
+        free.find(|n| !skips_holes || self.holes.is_word_empty(*n)).map(|n| n * STRETCH)
     }
 
     /// The first free block at or after the cursor, or else before it. There must be one below `limit`.
@@ -414,6 +418,20 @@ mod tests {
         a.go_to(1000);
         assert_eq!(a.alloc(3), Some(vec![(1000, 1), (1002, 1), (1004, 1)]));
         assert_eq!(a.alloc(100), Some(vec![(2176, 100)]));
+    }
+
+    #[test]
+    fn large_data_takes_small_gaps_only_if_there_is_no_stretch_however_far_away() {
+        const AGED: u64 = 3 * SEARCH_MAX;
+        let mut used = Bitmap::default();
+        (0..AGED).step_by(16).for_each(|first| _ = used.change(first..first + 15, true));
+        used.change(640..704, false);
+        let mut a = Allocator::with(AGED + 1024, used).unwrap();
+        a.go_to(1000);
+        assert_eq!(a.alloc(1000), Some(vec![(AGED, 1000)]));
+        a.go_to(1000);
+        assert_eq!(a.alloc(64), Some(vec![(640, 64)]));
+        assert_eq!(a.alloc(64).unwrap().len(), 64);
     }
 
     #[test]

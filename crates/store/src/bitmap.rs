@@ -67,13 +67,15 @@ impl Group {
 struct Page {
     /// How many bits are set.
     used: u32,
-    /// How many words are neither empty nor full.
-    mixed: u32,
+    /// How many words are neither empty nor full, …
+    mixed: u16,
+    /// … and how many are not empty.
+    not_empty: u16,
     /// `None` if all bits are the same.
     groups: Option<Box<[Group; GROUPS]>>,
 }
 
-const EMPTY: &Page = &Page { used: 0, mixed: 0, groups: None };
+const EMPTY: &Page = &Page { used: 0, mixed: 0, not_empty: 0, groups: None };
 
 impl Page {
     /// A page that is neither empty nor full, from its encoded bits; `None` unless `used` of them are set.
@@ -82,8 +84,13 @@ impl Page {
         let found: u32 = words.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
         let groups: [Group; GROUPS] =
             std::array::from_fn(|n| Group::of(words.as_chunks().0[n].map(u64::from_le_bytes)));
-        let mixed = groups.iter().map(|group| group.mixed.count_ones()).sum();
-        (found == used && used > 0).then(|| Self { used, mixed, groups: Some(Box::new(groups)) })
+        let count = |mask: fn(&Group) -> u64| groups.iter().map(|group| mask(group).count_ones() as u16).sum();
+        let (mixed, not_empty) = (count(|group| group.mixed), count(|group| group.mixed | group.full));
+        (found == used && used > 0).then(|| Self { used, mixed, not_empty, groups: Some(Box::new(groups)) })
+    }
+
+    fn full() -> Self {
+        Self { used: PAGE as u32, mixed: 0, not_empty: WORDS as u16, groups: None }
     }
 
     fn is_full(&self) -> bool {
@@ -104,7 +111,8 @@ impl Page {
         // Without groups, `before` is all ones or all zeros, as every other word.
         let uniform = || Box::new(std::array::from_fn(|_| Group { full: before, ..Group::default() }));
         self.groups.get_or_insert_with(uniform)[n / 64].set_word(n % 64, before ^ changed);
-        self.mixed = self.mixed + u32::from(is_mixed(before ^ changed)) - u32::from(is_mixed(before));
+        self.mixed = self.mixed + u16::from(is_mixed(before ^ changed)) - u16::from(is_mixed(before));
+        self.not_empty = self.not_empty + u16::from(before != changed) - u16::from(before != 0);
         let count = changed.count_ones();
         self.used = if set { self.used + count } else { self.used - count };
         if self.used == 0 || self.is_full() {
@@ -115,8 +123,8 @@ impl Page {
 
     /// Sets or clears all bits; returns how many have changed.
     fn fill(&mut self, set: bool) -> u32 {
-        let used = if set { PAGE as u32 } else { 0 };
-        std::mem::replace(self, Self { used, ..Self::default() }).used.abs_diff(used)
+        let before = std::mem::replace(self, if set { Self::full() } else { Self::default() });
+        before.used.abs_diff(self.used)
     }
 
     fn mem_bytes(&self) -> usize {
@@ -224,6 +232,15 @@ impl Bitmap {
         self.word(n) == u64::MAX
     }
 
+    /// The numbers of the empty words among these. Pages that have none take no time.
+    pub fn empty_words(&self, words: Range<u64>) -> impl Iterator<Item = u64> {
+        const OF_PAGE: u64 = WORDS as u64;
+        let pages = words.start / OF_PAGE..words.end.div_ceil(OF_PAGE);
+        let pages = pages.filter(|page| usize::from(self.page(*page as usize).not_empty) < WORDS);
+        let in_page = move |page: u64| words.start.max(page * OF_PAGE)..words.end.min((page + 1) * OF_PAGE);
+        pages.flat_map(in_page).filter(|n| self.is_word_empty(*n))
+    }
+
     fn word(&self, n: u64) -> u64 {
         let (page, word, _) = place(64 * n);
         self.page(page).word(word)
@@ -317,7 +334,7 @@ impl Bitmap {
             let number = u32::from_le_bytes(*from.split_off(..4)?.first_chunk()?) as usize;
             let used = u32::from_le_bytes(*from.split_off(..4)?.first_chunk()?);
             let page = match u64::from(used) {
-                PAGE => Page { used, ..Page::default() },
+                PAGE => Page::full(),
                 _ => Page::decode(used, from.split_off(..PAGE_BYTES)?)?,
             };
             if number < self.pages.len() {
@@ -365,6 +382,21 @@ mod tests {
         assert_eq!((back.len(), back.last()), (7 + PAGE, Some(1 << 38)));
         assert!(set.remove(1 << 38) && !set.remove(1 << 38) && !set.remove(1 << 50) && back != set);
         assert_eq!((set.last(), Bitmap::default().append_encoded(&raw[1..])), (Some(8 * PAGE - 1), None));
+    }
+
+    #[test]
+    fn empty_words_are_found_after_any_changes_and_after_decoding() {
+        let (mut set, mut below) = (Bitmap::default(), random());
+        set.change(0..3 * PAGE, true);
+        for _ in 0..300 {
+            let (first, most) = (below(3 * PAGE), [200, 200, 2 * PAGE][below(3) as usize]);
+            set.change(first..first + below(most), most > 200 || below(2) == 0);
+            let mut back = Bitmap::default();
+            back.append_encoded(&set.encode(0, usize::MAX).0).unwrap();
+            let words = below(5000)..below(20_000);
+            let expected: Vec<u64> = words.clone().filter(|n| set.is_word_empty(*n)).collect();
+            assert!(back == set && set.empty_words(words).eq(expected));
+        }
     }
 
     #[test]

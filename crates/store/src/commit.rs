@@ -353,6 +353,9 @@ impl Committer {
         if self.committed_txn() < overlay.last_txn {
             return Ok(false);
         }
+        if let Layout::Raw(segments) = &self.shared.devices.layout {
+            segments.check_not_taken_over().map_err(|e| self.fail("the store cannot be used", e))?;
+        }
         self.write_deferred()?;
         self.shared.devices.block.sync().map_err(|e| self.fail("data cannot be synced", e))?;
         let mark = locked(&self.wal).mark_after(overlay.last_txn, overlay.next_id);

@@ -58,7 +58,8 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
     let free = devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.free);
     // A tree is smaller. What an earlier start has written either becomes part of it, or is freed first.
     if free.is_some_and(|free| free + device.allocated() < size + SPARE_BYTES) {
-        tracing::warn!("{name}: its metadata stays in the old format, because converting it takes {} MiB", size >> 20);
+        let mib = (size + SPARE_BYTES).div_ceil(1 << 20);
+        tracing::warn!("{name}: its metadata stays in the old format, because converting it takes {mib} MiB");
         return Ok(remove(&new)?);
     }
     tracing::info!("{name}: converting its metadata ({} KiB)", size >> 10);

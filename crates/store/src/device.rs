@@ -319,7 +319,12 @@ impl FileDevice {
     pub(crate) fn open_disk(path: &Path, access: Access) -> Result<Self, DeviceError> {
         let (file, kind) = disk::open_exclusively(path, access)?;
         let len = disk::len(&file).map_err(|e| DeviceError::new(path, e))?;
-        Ok(Self::new(path, file, len / ALIGN as u64 * ALIGN as u64, Some(kind), access))
+        let device = Self::new(path, file, len / ALIGN as u64 * ALIGN as u64, Some(kind), access);
+        if kind == disk::Kind::Block {
+            // The kernel keeps pages while anybody has the device open, even if another host has written to it since.
+            device.drop_cached(0, len);
+        }
+        Ok(device)
     }
 
     /// A device that is only looked at.

@@ -401,9 +401,10 @@ impl Check<'_> {
     /// Reads the blocks of a chunk, and returns those that are damaged.
     fn blocks(&mut self, chunk: &Chunk, first: u64, owner: &str) -> Vec<Bad> {
         let mut bad: Vec<Bad> = Vec::new();
-        for (i, block) in (first..).zip(&chunk.0) {
+        for ((i, block), is_intact) in (first..).zip(&chunk.0).zip(self.read_adjacent(chunk)) {
             let why = match block {
                 Block::Hole => None,
+                Block::Plain { phys, .. } if is_intact => self.stored(&[*phys], i, owner, |_| Ok(())),
                 Block::Plain { phys, .. } => self.stored(&[*phys], i, owner, |check| check.read(block)),
                 // A chunk has an extent once, whatever it has of it.
                 Block::Packed(extent, _)
@@ -420,6 +421,21 @@ impl Check<'_> {
             }
         }
         bad
+    }
+
+    /// Reads adjacent blocks that are not claimed yet together, and says for each block whether that has shown it intact.
+    fn read_adjacent(&self, chunk: &Chunk) -> Vec<bool> {
+        let unclaimed = |block: &Block| match block {
+            Block::Plain { phys, .. } if !self.used.alloc.bitmap().contains(*phys) => Some(*phys),
+            _ => None,
+        };
+        let is_intact = |run: &[Block]| {
+            let (Some(first), mut data) = (unclaimed(&run[0]), Vec::new()) else { return false };
+            let read = self.devices.block.read_onto(first * BLOCK, run.len() * BLOCK as usize, &mut data);
+            read.is_ok() && verify(run, &data).is_ok()
+        };
+        let runs = chunk.0.chunk_by(|a, b| unclaimed(a).is_some_and(|phys| unclaimed(b) == Some(phys + 1)));
+        runs.flat_map(|run| std::iter::repeat_n(run.len() > 1 && is_intact(run), run.len())).collect()
     }
 
     /// Claims the places of what an object has at block `i`, and reads it once. Returns why it is damaged.

@@ -111,6 +111,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     }
     /// Rows in `from..to`.
     fn range(&self, table: Table, from: &[u8], to: &[u8], wait: Wait) -> Result<Rows<'_>, KvError>;
+    /// `false` only if the table has no rows. It does not step over removed ones, of which there may be millions.
+    fn may_have_rows(&self, table: Table) -> Result<bool, KvError> {
+        Ok(self.range(table, &[], &[0xff; 16], Wait::Yes)?.next().transpose()?.is_some())
+    }
     /// Applies all changes and the mark atomically and durably.
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError>;
     /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. `gain_min`:

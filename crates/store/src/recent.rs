@@ -99,16 +99,12 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
             self.young_bytes -= before;
         }
         self.free_expired(2 * bytes);
-        if self.young_bytes > self.max_bytes / 2 {
+        // Expired entries are left only after the limit was lowered.
+        if self.young_bytes > self.max_bytes / 2 && self.expired.len() == 0 {
             let empty = HashMap::with_capacity(self.young.len());
             self.expired = std::mem::replace(&mut self.old, std::mem::replace(&mut self.young, empty)).into_iter();
             self.young_bytes = 0;
         }
-    }
-
-    pub fn retain(&mut self, keep: impl Fn(&K) -> bool) {
-        self.young_bytes -= self.young.extract_if(|key, _| !keep(key)).map(|(_, (_, bytes))| bytes).sum::<usize>();
-        self.old.retain(|key, _| keep(key));
     }
 
     fn free_expired(&mut self, mut bytes: usize) {
@@ -137,11 +133,15 @@ mod tests {
     #[test]
     fn an_insertion_frees_only_a_few_entries_and_the_limit_holds() {
         let chunk = Arc::new(Chunk::default());
-        let mut cache = ChunkCache::new(1000 * ((0_u64, 0).mem_bytes() + MemBytes::mem_bytes(&chunk)));
-        for n in 0..5000 {
+        let mut cache = ChunkCache::new(1000 * ((0, 0).mem_bytes() + MemBytes::mem_bytes(&chunk)));
+        for n in 0..9000 {
+            if n == 5000 {
+                cache.set_max_bytes(cache.max_bytes / 10);
+            }
             let before = Arc::strong_count(&chunk);
             cache.insert((n, 0), chunk.clone());
             assert!((before - 1..=1005).contains(&Arc::strong_count(&chunk)), "{n}");
         }
+        assert!(Arc::strong_count(&chunk) <= 105);
     }
 }

@@ -1,7 +1,7 @@
 //! What opening a store does: replays the log, and computes from the rows what is kept in memory.
 
 use std::collections::BTreeMap;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -224,16 +224,6 @@ pub fn find_blocks(devices: &Devices, layers: &Layers, size: u64) -> Result<Clai
     }
     let alloc = Allocator::with(size / BLOCK, used).ok_or(OpenError::BlocksBeyondEnd)?;
     Ok(Claimed { alloc, present: None, space })
-}
-
-/// Whether any block has more than one owner.
-pub fn has_shared_blocks(layers: &Layers) -> Result<bool, OpenError> {
-    let mut found = false;
-    layers.scan(None, Table::Shared, &[], &[0xff; 16], &mut |_, _| {
-        found = true;
-        ControlFlow::Break(())
-    })?;
-    Ok(found)
 }
 
 /// Goes through all objects to find the blocks in use.

@@ -26,7 +26,7 @@ use crate::priority;
 use crate::raw::{self, DeviceError, DevicePaths, SharedAllocator};
 use crate::reader::Reader;
 use crate::record::{Meta, Record};
-use crate::recover::{Claimed, find_blocks, has_shared_blocks, open_existing, read_colls, recover_with};
+use crate::recover::{Claimed, find_blocks, open_existing, read_colls, recover_with};
 use crate::scratch;
 use crate::stage::{Changes, Stage, SubmitError};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
@@ -347,6 +347,7 @@ impl Store {
         }
         raw::claim(&mut alloc, devices.layout.reserved())?;
         if devices.layout.is_raw() {
+            raw::claim_probed_blocks(&mut alloc);
             alloc.prefer_runs_at_end();
         }
         let alloc = SharedAllocator::new(alloc);
@@ -362,7 +363,7 @@ impl Store {
         layers.base_ids = mark.next_id;
         let state = State {
             alloc,
-            may_share_blocks: has_shared_blocks(&layers)?,
+            may_share_blocks: layers.base.may_have_rows(kv::Table::Shared)?,
             colls: read_colls(&layers)?,
             layers,
             backlog: Arc::default(),

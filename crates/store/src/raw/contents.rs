@@ -11,7 +11,7 @@ use crate::device::{Access, BlockDevice, FileDevice};
 use crate::raw::generation::{Outdated, outdated};
 use crate::raw::label::{self, AREA, Found, LOG_AT, Label, PLACES, Role};
 use crate::raw::{DeviceError, disk};
-use crate::superblock::{Superblock, SuperblockError};
+use crate::superblock::{SIGNATURE, Superblock, SuperblockError};
 
 /// Whom a device belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,18 +134,24 @@ const SIGNATURES: [(u64, &[u8], &str); 22] = [
     (LOG_AT, b"SPIRWAL1", LOST_LOG),
 ];
 
+/// Where LUKS2 may have a copy of its header, between the superblocks. `blkid` looks there on every disk, also for VMFS.
+pub const PROBED: [u64; 3] = [1 << 20, 2 << 20, 4 << 20];
+
 const LOST_LOG: &str = "the log of a store whose superblock is lost";
 const UNKNOWN: &str = "unknown data";
 
 /// How much of a device's beginning and end must be zero for it to count as empty.
 const MARGIN: u64 = AREA;
 
-fn signature(device: &dyn BlockDevice) -> io::Result<Option<&'static str>> {
+/// `has_label`: the device has a superblock, which may be damaged.
+fn signature(device: &dyn BlockDevice, has_label: bool) -> io::Result<Option<&'static str>> {
     let mut head = vec![0; device.len().min(512) as usize];
     device.read_at(0, &mut head)?;
-    // A store has BlueStore's signature too.
-    let is_store = Superblock::begins(&head);
-    for (at, bytes, what) in SIGNATURES.into_iter().filter(|(at, ..)| !is_store || *at != 0) {
+    // A store has BlueStore's first line too, but no UUID as its second.
+    let is_uuid = |line: &str| line.parse::<Uuid>().is_ok();
+    let rest = head.strip_prefix(SIGNATURE.trim_end().as_bytes()).map(String::from_utf8_lossy);
+    let is_ours = has_label && rest.is_some_and(|rest| !rest.lines().nth(1).is_some_and(is_uuid));
+    for (at, bytes, what) in SIGNATURES.into_iter().filter(|(at, ..)| !is_ours || *at != 0) {
         let mut found = vec![0; bytes.len()];
         if at + bytes.len() as u64 <= device.len() {
             device.read_at(at, &mut found)?;
@@ -160,7 +166,7 @@ fn signature(device: &dyn BlockDevice) -> io::Result<Option<&'static str>> {
 /// What else has been put on a device that has a superblock: a partition table or a RAID may leave the first bytes alone. A
 /// bad sector is no reason to think so.
 pub(super) fn reused_for(device: &dyn BlockDevice) -> Option<&'static str> {
-    signature(device).ok().flatten().filter(|what| *what != LOST_LOG)
+    signature(device, true).ok().flatten().filter(|what| *what != LOST_LOG)
 }
 
 /// What a device without a known signature holds. Somebody may miss even unknown data, such as an encrypted volume.
@@ -170,6 +176,12 @@ fn without_signature(device: &dyn BlockDevice) -> io::Result<Contents> {
     device.read_at(0, &mut bytes)?;
     if !is_empty(&bytes) {
         return Ok(Contents::Unknown(UNKNOWN));
+    }
+    for at in PROBED.into_iter().filter(|at| at + MARGIN <= device.len()) {
+        device.read_at(at, &mut bytes[..512])?;
+        if bytes.starts_with(b"SKUL\xba\xbe") {
+            return Ok(Contents::Unknown("remains of an encrypted volume (LUKS)"));
+        }
     }
     device.read_at(device.len().saturating_sub(MARGIN), &mut bytes)?;
     // The second copy of a GPT is in the last sector.
@@ -190,7 +202,8 @@ pub fn of(device: &dyn BlockDevice) -> io::Result<Contents> {
         });
     }
     let has_copy = matches!(label, Ok(Found::Overwritten(_)));
-    if let Some(what) = signature(device)?.filter(|what| !has_copy || *what != LOST_LOG) {
+    let has_label = !matches!(label, Ok(Found::Nothing));
+    if let Some(what) = signature(device, has_label)?.filter(|what| !has_copy || *what != LOST_LOG) {
         return Ok(Contents::Other(what));
     }
     match label {
@@ -207,6 +220,8 @@ pub fn of(device: &dyn BlockDevice) -> io::Result<Contents> {
 /// It is missing, or cannot be read.
 pub fn contents(path: &Path) -> Result<Contents, DeviceError> {
     let device = FileDevice::read_only(path, disk::open_for_reading(path)?).map_err(|e| DeviceError::new(path, e))?;
+    // It may have been written under another name, or by another host.
+    device.drop_cached(0, LOG_AT + AREA);
     of(&device).map_err(|e| DeviceError::new(path, e))
 }
 
@@ -226,7 +241,8 @@ pub fn check_not_in_use(path: &Path) -> Result<(), DeviceError> {
     disk::open_exclusively(path, Access::Read).map(drop)
 }
 
-/// Destroys what a device holds: overwrites all places where a store or something else could be recognized.
+/// Destroys what a device holds: overwrites all places where a store or something else could be recognized. The kernel
+/// forgets its partitions, through which a new store could be overwritten.
 ///
 /// # Errors
 /// It is in use, or cannot be written.
@@ -236,11 +252,12 @@ pub fn wipe(path: &Path) -> Result<(), DeviceError> {
         // A store uses only whole blocks, but a partition table also the last sectors.
         let len = super::disk::len(&std::fs::File::open(path)?)?;
         // The place at the end is for the copy of a partition table.
-        for at in [PLACES[1], LOG_AT, len.saturating_sub(AREA), PLACES[0]] {
+        for at in [PLACES[1], LOG_AT].into_iter().chain(PROBED).chain([len.saturating_sub(AREA), PLACES[0]]) {
             let end = (at + AREA).min(len);
             device.write_at(at.min(end), &vec![0; end.saturating_sub(at) as usize])?;
         }
-        device.sync()
+        device.sync()?;
+        disk::remove_partitions(path)
     };
     wipe().map_err(|e| DeviceError::new(path, e))
 }

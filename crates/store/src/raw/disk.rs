@@ -6,7 +6,7 @@ use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::device::Access;
@@ -76,11 +76,55 @@ pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), Dev
     }
 }
 
+/// The kernel's folder for a block device.
+fn in_sysfs(path: &Path) -> Option<PathBuf> {
+    let meta = std::fs::metadata(path).ok().filter(|meta| meta.file_type().is_block_device())?;
+    Some(format!("/sys/dev/block/{}:{}", libc::major(meta.rdev()), libc::minor(meta.rdev())).into())
+}
+
 fn is_read_only(path: &Path) -> bool {
-    let Ok(meta) = std::fs::metadata(path) else { return false };
-    let (major, minor) = (libc::major(meta.rdev()), libc::minor(meta.rdev()));
-    let read_only = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/ro"));
-    meta.file_type().is_block_device() && read_only.is_ok_and(|flag| flag.trim() == "1")
+    in_sysfs(path).and_then(|sys| std::fs::read_to_string(sys.join("ro")).ok()).is_some_and(|flag| flag.trim() == "1")
+}
+
+/// The numbers of a disk's partitions that the kernel knows, whatever its partition table says now.
+pub fn partitions(path: &Path) -> Vec<libc::c_int> {
+    let entries = in_sysfs(path).and_then(|sys| std::fs::read_dir(sys).ok()).into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| std::fs::read_to_string(entry.path().join("partition")).ok()?.trim().parse().ok())
+        .collect()
+}
+
+/// Makes the kernel forget them, as `partx -d` does.
+pub fn remove_partitions(path: &Path) -> io::Result<()> {
+    /// `struct blkpg_partition`.
+    #[repr(C)]
+    struct Partition {
+        start_and_length: [libc::c_longlong; 2],
+        number: libc::c_int,
+        names: [u8; 128],
+    }
+    /// `struct blkpg_ioctl_arg`.
+    #[repr(C)]
+    struct Request {
+        op: libc::c_int,
+        flags: libc::c_int,
+        len: libc::c_int,
+        partition: *const Partition,
+    }
+    const BLKPG: u32 = 0x1269;
+    const DEL_PARTITION: libc::c_int = 2;
+    for number in partitions(path) {
+        let (file, partition) = (File::open(path)?, Partition { start_and_length: [0; 2], number, names: [0; 128] });
+        let len = size_of::<Partition>() as libc::c_int;
+        let request = Request { op: DEL_PARTITION, flags: 0, len, partition: &raw const partition };
+        // SAFETY: the kernel reads `request` and the partition to which it points, which have its layouts and live until the
+        // call returns. The descriptor is open as long as `file` is.
+        if unsafe { libc::ioctl(file.as_raw_fd(), BLKPG as _, &raw const request) } != 0 {
+            let e = io::Error::last_os_error();
+            return Err(io::Error::new(e.kind(), format!("the kernel does not give up its partition {number}: {e}")));
+        }
+    }
+    Ok(())
 }
 
 /// Writes to a block device, and returns once the data, and all that was written with direct I/O before, is on stable

@@ -245,6 +245,15 @@ pub fn read(device: &dyn BlockDevice) -> Result<Found, SuperblockError> {
     })
 }
 
+/// The superblock that is on the disk now, whatever the page cache has, if there is one.
+pub fn read_from_disk(device: &dyn BlockDevice) -> Option<Label> {
+    PLACES.into_iter().for_each(|place| device.drop_cached(place, AREA));
+    match read(device).ok()? {
+        Found::Label(label) | Found::Overwritten(label) => Some(*label),
+        Found::Nothing => None,
+    }
+}
+
 type Copy = Option<Result<Label, SuperblockError>>;
 
 /// `None`: no superblock begins here.

@@ -55,6 +55,8 @@ pub enum DeviceError {
     InUse(String),
     #[error("{0} is named twice: log and metadata need no device of their own")]
     NamedTwice(String),
+    #[error("{0} has no partition table, but the kernel still knows its partitions: `partx -d {0}` removes them")]
+    Partitioned(String),
     #[error("{0} is read-only (`blockdev --getro`)")]
     ReadOnly(String),
     #[error("{0} is neither a block device nor a file")]
@@ -198,6 +200,7 @@ impl Disks {
         for (role, _, device) in self.0.iter().filter(|(role, ..)| *role != Role::Block) {
             label(*role, &**device).write(&**device)?;
         }
+        self.check_distinct()?;
         let block = self.block();
         let mut main = label(Role::Block, &*block);
         main.kv.segment = segments::segment_blocks(block.len());
@@ -209,6 +212,16 @@ impl Disks {
         segments.share(SharedAllocator::new(free));
         drop(kv::open(segments.clone(), 0)?);
         Ok(segments.complete()?)
+    }
+
+    /// Once all devices but the main one have their superblocks: refuses two paths that lead to one disk.
+    fn check_distinct(&self) -> Result<(), DeviceError> {
+        for (role, name, device) in &self.0 {
+            if label::read_from_disk(&**device).is_some_and(|label| label.role != *role) {
+                return Err(DeviceError::NamedTwice(name.clone()));
+            }
+        }
+        Ok(())
     }
 
     /// Reads a device's superblock, and checks that it is the one that the store needs.
@@ -292,6 +305,12 @@ impl Disks {
         }
         Ok(size)
     }
+}
+
+/// Keeps clients' data out of the blocks in which other programs look for signatures, unless they have some already.
+pub fn claim_probed_blocks(free: &mut Allocator) {
+    let claimed = contents::PROBED.into_iter().filter(|at| free.claim(at / BLOCK)).count() as u64;
+    free.set_reserved(|reserved| reserved + claimed);
 }
 
 /// Whether the store in a folder is on a raw device.
@@ -399,6 +418,9 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
     let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));
     let begun = paths.all().filter(|(role, path)| real(path) == real(&dir.join(role.link())));
     disks.check_unused(uuid, was_interrupted, &begun.map(|(role, _)| role).collect::<Vec<_>>())?;
+    if let Some((_, path)) = paths.all().find(|(_, path)| !disk::partitions(path).is_empty()) {
+        return Err(DeviceError::Partitioned(path.display().to_string()).into());
+    }
     let created = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_nanos() as u64);
     newest::record(dir, uuid, created)?;
     for (role, _) in linked(dir) {

@@ -273,6 +273,17 @@ impl Segments {
         self.devices().try_for_each(|(_, device)| device.check_size())
     }
 
+    /// Checks that the store was not started or replaced meanwhile. Locks do not prevent that on another host, or under another
+    /// name of the device.
+    pub fn check_not_taken_over(&self) -> io::Result<()> {
+        let found = label::read_from_disk(&*self.block);
+        let ours = locked(&self.label);
+        if found.is_some_and(|found| found.created != ours.created || found.generation > ours.generation) {
+            return Err(io::Error::other("another process uses its disk, on another host or under another name"));
+        }
+        Ok(())
+    }
+
     /// That of the main device.
     pub fn generation(&self) -> u64 {
         locked(&self.label).generation

@@ -6,14 +6,8 @@ use bytes::Bytes;
 
 use crate::recent::{MemBytes, Recent};
 
-/// The first cell of a segment, and where in it the block begins.
-pub type Place = (u32, u32);
-
-impl MemBytes for Place {
-    fn mem_bytes(&self) -> usize {
-        size_of::<Self>()
-    }
-}
+/// The serial number of a segment, and where in it the block begins.
+pub type Place = (u64, u64);
 
 impl MemBytes for Bytes {
     fn mem_bytes(&self) -> usize {
@@ -48,9 +42,9 @@ impl BlockCache {
         self.lock().insert(place, block);
     }
 
-    /// Forgets the blocks of segments whose space is used again.
-    pub fn forget(&self, gone: impl Fn(u32) -> bool) {
-        self.lock().retain(|(cell, _)| !gone(*cell));
+    pub fn remove(&self, places: impl Iterator<Item = Place>) {
+        let mut blocks = self.lock();
+        places.for_each(|place| _ = blocks.take(&place));
     }
 }
 

@@ -39,7 +39,6 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use bytes::Bytes;
 use denc::{DecodeError, Decoder, Encoder};
-use sorted::SortedSet;
 
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
@@ -320,6 +319,15 @@ impl KvBase for TreeBase {
         Ok(Box::new(Range { merge, version, to }.inspect(|row| _ = row.as_ref().inspect_err(|e| self.note_damage(e)))))
     }
 
+    fn may_have_rows(&self, table: Table) -> Result<bool, KvError> {
+        let (from, to, version) = ([table as u8], [table as u8 + 1], self.visible().version.clone());
+        let any = || {
+            let mut rows = Merge::range(&self.storage, Reading::Blocks(&self.cache, Wait::Yes), version, &from, &to)?;
+            Ok(rows.next()? && *rows.key() < to[..])
+        };
+        any().inspect_err(|e| self.note_damage(e))
+    }
+
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
         if self.is_damaged.load(Ordering::Relaxed) {
             return Err(damaged("a part of it could not be read"));
@@ -452,12 +460,11 @@ impl Writer {
     fn reclaim(&mut self, cache: &BlockCache) -> io::Result<()> {
         let (gone, kept) = std::mem::take(&mut self.retired).into_iter().partition(|s| Arc::strong_count(s) == 1);
         self.retired = kept;
-        let gone: Vec<Blob> = Vec::into_iter(gone).map(|segment| segment.blob).collect();
-        let cells: SortedSet<u32> = gone.iter().map(|blob| blob.cell).collect();
-        if !cells.is_empty() {
-            cache.forget(|cell| cells.contains(&cell));
+        for segment in Vec::into_iter(gone) {
+            segment.remove_from(cache);
+            self.cells.free(segment.blob);
         }
-        gone.into_iter().chain(self.free.drain(..)).for_each(|blob| self.cells.free(blob));
+        self.free.drain(..).for_each(|blob| self.cells.free(blob));
         let (end, len) = (self.cells.end(), self.storage.device().len());
         if len > end + FREE_END_MAX.max(len / 4) {
             self.set_len(end)?;

@@ -10,13 +10,13 @@
 //! [`Storage`] has room for them.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use lz4_flex::block::{CompressTable, compress_into_with_table, get_maximum_output_size};
 
-use super::cache::BlockCache;
+use super::cache::{BlockCache, Place};
 use super::cells::Blob;
 use super::filter::{Filter, KeyHash, Probe};
 use super::index::{Index, IndexBuilder, StoredBlock};
@@ -204,6 +204,8 @@ pub struct Description {
 pub struct Segment {
     pub blob: Blob,
     pub described: Description,
+    /// Tells its blocks in the cache from those of earlier segments in the same place.
+    serial: u64,
     index: RwLock<Option<Index>>,
     is_index_used: AtomicBool,
 }
@@ -214,7 +216,20 @@ fn damaged(what: &str, at: Blob) -> KvError {
 
 impl Segment {
     pub fn new(blob: Blob, described: Description) -> Self {
-        Self { blob, described, index: RwLock::default(), is_index_used: false.into() }
+        static NEXT_SERIAL: AtomicU64 = AtomicU64::new(0);
+        let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
+        Self { blob, described, serial, index: RwLock::default(), is_index_used: false.into() }
+    }
+
+    /// Removes its blocks from the cache. If its index is not in memory, they are left to expire.
+    pub fn remove_from(&self, cache: &BlockCache) {
+        if let Some(index) = &*self.index.read().unwrap_or_else(|p| p.into_inner()) {
+            cache.remove((0..).map_while(|n| index.block(n)).map(|block| self.place_of(&block)));
+        }
+    }
+
+    fn place_of(&self, block: &StoredBlock) -> Place {
+        (self.serial, block.place.start.into())
     }
 
     fn read(&self, storage: &Storage, part: Range<u32>, crc: u32, wait: Wait) -> Result<Vec<u8>, KvError> {
@@ -330,7 +345,7 @@ impl Segment {
     }
 
     fn block(&self, storage: &Storage, cache: &BlockCache, block: &StoredBlock, wait: Wait) -> Result<Bytes, KvError> {
-        let place = (self.blob.cell, block.place.start);
+        let place = self.place_of(block);
         if let Some(found) = cache.get(place) {
             return Ok(found);
         }

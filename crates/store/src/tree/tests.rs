@@ -226,6 +226,8 @@ fn a_removal_is_stored_only_while_there_is_something_to_remove() {
     };
     assert_eq!(change(None), 0);
     assert_eq!(change(Some(Bytes::from_static(b"value"))), 1);
+    let may_have_rows = [Table::Chunk, Table::Omap, Table::Shared].map(|table| base.may_have_rows(table).unwrap());
+    assert_eq!(may_have_rows, [false, true, false]);
     assert!(base.get(Table::Omap, &key(3), Wait::Yes).unwrap().is_some());
     change(None);
     assert_eq!(base.get(Table::Omap, &key(3), Wait::Yes).unwrap(), None);
@@ -366,6 +368,23 @@ fn no_commit_writes_more_than_a_few_parts_of_the_map_of_used_blocks() {
 }
 
 #[test]
+fn after_deletions_all_over_the_disk_several_commits_share_the_new_images() {
+    let (disk, mut used) = (SimDisk::new(), fragmented(80));
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    base.set_usage(&used, &Space::default()).unwrap();
+    let mut overlay = Overlay::default();
+    overlay.freed = (0..80 * PAGE).step_by(8192).filter(|block| used.remove(*block)).map(|block| (block, 1)).collect();
+    let mut written = Vec::new();
+    for _ in 0..12 {
+        let before = disk.kv.bytes_written();
+        base.apply(&std::mem::take(&mut overlay), Mark::first()).unwrap();
+        written.push((disk.kv.bytes_written() - before) / PAGE_BYTES as u64);
+    }
+    assert!(written.iter().all(|pages| *pages <= 10) && written[11] == 0, "{written:?}");
+    assert!(TreeBase::open(disk.kv.clone(), 10_000).unwrap().usage().unwrap().unwrap().0 == used);
+}
+
+#[test]
 fn on_a_full_disk_changes_stay_in_the_manifest_until_there_is_space_for_images() {
     let ((disk, space), mut used) = (SimDisk::within(8 << 20), fragmented(40));
     let base = TreeBase::open(disk.devices().kv, 10_000).unwrap();
@@ -378,7 +397,7 @@ fn on_a_full_disk_changes_stay_in_the_manifest_until_there_is_space_for_images()
     let manifest_len = || base.lock().manifest.unwrap().0.len;
     assert!(base.usage().unwrap().unwrap().0 == used && manifest_len() > 10_000);
     space.set_used_by_others(0);
-    base.apply(&Overlay::default(), Mark::first()).unwrap();
+    (0..4).for_each(|_| base.apply(&Overlay::default(), Mark::first()).unwrap());
     assert!(base.usage().unwrap().unwrap().0 == used && manifest_len() < 10_000);
 }
 

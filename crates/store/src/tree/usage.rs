@@ -17,7 +17,7 @@ use super::segment::Reading;
 use super::storage::Storage;
 use super::version::Version;
 use crate::alloc::Run;
-use crate::bitmap::{Bitmap, PAGE};
+use crate::bitmap::{Bitmap, PAGE, PAGE_BYTES};
 use crate::crc::crc32c;
 use crate::device::BlockDevice;
 use crate::kv::{KvError, Table};
@@ -27,6 +27,8 @@ use crate::space::Space;
 
 /// How many pages of the bitmap an image has at most, empty ones not counted. It then takes up to 2 MiB.
 const IMAGE_PAGES: usize = if cfg!(test) { 2 } else { 63 };
+/// A commit may write so many bytes of images, or as many as its manifest has of changes if that is more.
+const IMAGES_OF_A_COMMIT: u64 = 4 * (IMAGE_PAGES * PAGE_BYTES) as u64;
 /// No new image is written for fewer bytes of changes.
 const CHANGES_MIN: u64 = if cfg!(test) { 1 << 10 } else { 256 << 10 };
 /// About how many bytes of changes a checkpoint of scattered small writes adds.
@@ -72,8 +74,10 @@ fn count(storage: &Storage, version: &Arc<Version>, why: &KvError) -> Result<Bit
 
 impl Writer {
     /// Writes new images until the changes are small enough or space runs out: the old ones are free only after the commit.
+    /// After scattered deletions, that takes several commits.
     pub(super) fn limit_usage_changes(&mut self, version: &mut Version) -> Result<(), KvError> {
-        while let Some(first) = version.usage.part_to_rewrite() {
+        let mut bytes_left = IMAGES_OF_A_COMMIT.max(version.usage.bytes_of_changes());
+        while let Some(first) = version.usage.part_to_rewrite().filter(|_| bytes_left > 0) {
             let (part, mut used) = (&version.usage.parts[&first], Bitmap::default());
             if let Err(e) = part.load_into(self.storage.device(), &mut used) {
                 // Counting reads all rows, and would be repeated by each checkpoint.
@@ -89,6 +93,7 @@ impl Writer {
             if used.encoded_len() > self.room_to_merge().max(part.changes.len()) {
                 break;
             }
+            bytes_left = bytes_left.saturating_sub(used.encoded_len() as u64);
             self.free.extend(part.blob());
             self.write_parts(&mut version.usage, &used, first)?;
         }
@@ -161,9 +166,12 @@ impl Usage {
             return Some(*first);
         }
         let images: u64 = self.blobs().map(|blob| blob.len).sum();
-        let changes: u64 = self.parts.values().map(|part| part.changes.len() as u64).sum();
         let (first, _) = self.parts.iter().max_by_key(|(_, part)| part.changes.len())?;
-        (changes > (images * CHANGES_OF_A_COMMIT / 2).isqrt().max(CHANGES_MIN)).then_some(*first)
+        (self.bytes_of_changes() > (images * CHANGES_OF_A_COMMIT / 2).isqrt().max(CHANGES_MIN)).then_some(*first)
+    }
+
+    fn bytes_of_changes(&self) -> u64 {
+        self.parts.values().map(|part| part.changes.len() as u64).sum()
     }
 
     /// The blocks in use.

@@ -102,7 +102,8 @@ fn a_store_on_three_devices_keeps_its_data_and_each_device_says_whose_it_is() {
 #[test]
 fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
     let lab = Lab::new("occupied");
-    let cases: [(u64, &[u8], &str); 9] = [
+    let cases: [(u64, &[u8], &str); 10] = [
+        (2 * MIB, b"SKUL\xba\xbe", "remains of an encrypted volume (LUKS)"),
         (999, b"x", "unknown data"),
         (64 * MIB - 1, b"x", "unknown data"),
         (64 * MIB - 512, b"EFI PART", "remains of a partition table (GPT)"),
@@ -148,11 +149,43 @@ fn a_store_is_told_from_bluestore_although_it_has_its_signature() {
     let head = fs::read(&device).unwrap()[..4096].to_vec();
     assert!(head.starts_with(b"bluestore block device\n") && holds().starts_with("the store of osd.1"));
     assert!(!store::Superblock::will_be_converted(&dir));
-    // As `wipefs` does.
-    overwrite(&device, 0, &[0; 22]);
-    assert!(holds().contains("the beginning was overwritten"), "{}", holds());
+    // Damage to either of the first lines, and what `wipefs` does.
+    for (at, bytes) in [(22, &b"X"[..]), (30, b"X"), (0, &[0; 22])] {
+        overwrite(&device, 0, &head);
+        overwrite(&device, at, bytes);
+        assert!(holds().contains("the beginning was overwritten"), "{at}: {}", holds());
+    }
     overwrite(&device, 0, format!("bluestore block device\n{}\n", Uuid::from_random([1; 16])).as_bytes());
     assert_eq!(holds(), "an OSD of Ceph (BlueStore)");
+}
+
+#[test]
+fn no_data_is_put_where_other_programs_look_for_signatures() {
+    let lab = Lab::new("probed");
+    let store = Store::open_unthreaded(&lab.store("osd.1"), Options::default()).unwrap();
+    let data = Bytes::from(vec![7; 8 * MIB as usize]);
+    let write = TxOp::Write { coll: Coll::Meta, oid: object(0), off: 0, data, fadvise: 0 };
+    [first_txn(), Transaction { ops: vec![write] }].iter().for_each(|txn| store.submit(0, txn).unwrap());
+    store.close().unwrap();
+    let disk = fs::read(lab.path("osd.1.disk")).unwrap();
+    assert_eq!([1, 2, 3, 4].map(|mib| disk[mib << 20]), [0, 0, 7, 0]);
+    assert_eq!(fsck(&lab.path("osd.1")), []);
+}
+
+#[test]
+fn a_store_that_was_started_again_elsewhere_makes_no_checkpoint() {
+    let lab = Lab::new("twice");
+    let first = Store::open_unthreaded(&lab.store("osd.1"), Options::default()).unwrap();
+    // The lock keeps a second start from this file, so it is that of a copy.
+    let (device, copy, other) = (lab.path("osd.1.disk"), lab.path("copy"), lab.path("other"));
+    fs::copy(&device, &copy).unwrap();
+    fs::create_dir(&other).unwrap();
+    std::os::unix::fs::symlink(&copy, other.join("block")).unwrap();
+    Store::open_unthreaded(&other, Options::default()).unwrap().close().unwrap();
+    overwrite(&device, 0, &fs::read(&copy).unwrap()[..4096]);
+    first.submit(0, &first_txn()).unwrap();
+    let refused = types::error_chain(&first.close().unwrap_err());
+    assert!(refused.contains("another process uses its disk"), "{refused}");
 }
 
 #[test]
