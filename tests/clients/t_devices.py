@@ -161,6 +161,7 @@ def old_partitions_and_second_names_of_a_disk_do_not_overlap_a_new_store(t):
             c.run('delpart', disk, 1, rc=None)
         disks.loops.append(c.run('losetup', '--find', '--show', disks.file('disk')).text.strip())
         one_line(c.store('mkfs', '--dir', c.osd(1), '--block', disk, '--db', disks.loops[-1], rc=1), 'is named twice')
+        c.store('mkfs', '--dir', c.osd(1), '--block', disk)
 
 
 @test

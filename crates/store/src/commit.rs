@@ -392,6 +392,9 @@ impl Committer {
                 state.pending_free -= part.iter().map(|(_, n)| n).sum::<u64>();
                 let mut alloc = state.alloc.lock();
                 part.iter().for_each(|run| alloc.free(*run));
+                if self.shared.devices.layout.is_raw() {
+                    crate::raw::claim_probed_blocks(&mut alloc);
+                }
             }
             self.shared.devices.layout.note_freed(&part);
         }

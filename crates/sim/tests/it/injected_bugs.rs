@@ -7,7 +7,8 @@ use pg::injected_bugs::{Bug, inject};
 use serde_json::json;
 use sim::{Cluster, Plan};
 
-/// Asserts that one of the seeds finds a bug with the check that says `expected`. In others, another check may be first.
+/// Asserts that one of the seeds finds a bug with the check that says `expected`, or with any if that is empty. In other seeds,
+/// another check may be first.
 fn assert_found(bug: Bug, seeds: std::ops::Range<u64>, expected: &str) {
     inject(Some(bug));
     let mut panics = seeds.filter_map(|seed| catch_unwind(|| sim::scenario::run(seed)).err());
@@ -93,7 +94,7 @@ fn a_backfill_that_takes_an_old_version_for_the_newest_is_found() {
 
 #[test]
 fn a_change_that_recovery_leaves_out_is_found() {
-    found(Bug::ForgottenChange, 1..100).expect("it is found");
+    assert_found(Bug::ForgottenChange, 1..100, "");
 }
 
 #[test]
@@ -103,7 +104,7 @@ fn a_lost_update_is_found() {
 
 #[test]
 fn a_deletion_that_leaves_nothing_to_snapshots_is_found() {
-    found(Bug::SkippedClone, 3..30).expect("it is found");
+    assert_found(Bug::SkippedClone, 3..30, "");
 }
 
 #[test]

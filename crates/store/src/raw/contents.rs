@@ -134,7 +134,7 @@ const SIGNATURES: [(u64, &[u8], &str); 22] = [
     (LOG_AT, b"SPIRWAL1", LOST_LOG),
 ];
 
-/// Where LUKS2 may have a copy of its header, between the superblocks. `blkid` looks there on every disk, also for VMFS.
+/// Where LUKS2 may have a copy of its header, between the superblocks. `blkid` looks there on every disk.
 pub const PROBED: [u64; 3] = [1 << 20, 2 << 20, 4 << 20];
 
 const LOST_LOG: &str = "the log of a store whose superblock is lost";
@@ -249,6 +249,8 @@ pub fn check_not_in_use(path: &Path) -> Result<(), DeviceError> {
 pub fn wipe(path: &Path) -> Result<(), DeviceError> {
     let device = FileDevice::open_disk(path, Access::Write)?;
     let wipe = || -> io::Result<()> {
+        // First, so that nothing is erased if one of them is open.
+        disk::remove_partitions(path)?;
         // A store uses only whole blocks, but a partition table also the last sectors.
         let len = super::disk::len(&std::fs::File::open(path)?)?;
         // The place at the end is for the copy of a partition table.
@@ -256,8 +258,7 @@ pub fn wipe(path: &Path) -> Result<(), DeviceError> {
             let end = (at + AREA).min(len);
             device.write_at(at.min(end), &vec![0; end.saturating_sub(at) as usize])?;
         }
-        device.sync()?;
-        disk::remove_partitions(path)
+        device.sync()
     };
     wipe().map_err(|e| DeviceError::new(path, e))
 }

@@ -214,14 +214,18 @@ impl Disks {
         Ok(segments.complete()?)
     }
 
-    /// Once all devices but the main one have their superblocks: refuses two paths that lead to one disk.
-    fn check_distinct(&self) -> Result<(), DeviceError> {
-        for (role, name, device) in &self.0 {
-            if label::read_from_disk(&**device).is_some_and(|label| label.role != *role) {
-                return Err(DeviceError::NamedTwice(name.clone()));
-            }
+    /// Once all devices but the main one have their superblocks: refuses two paths that lead to one disk, and erases the
+    /// superblocks again then.
+    fn check_distinct(&self) -> Result<(), OpenError> {
+        let has_other = |role, device| label::read_from_disk(device).is_some_and(|label| label.role != role);
+        let Some((_, name, _)) = self.0.iter().find(|(role, _, device)| has_other(*role, &**device)) else {
+            return Ok(());
+        };
+        for (.., device) in &self.0 {
+            label::PLACES.into_iter().try_for_each(|place| segments::fill_with_zeros(&**device, place, label::AREA))?;
+            device.sync()?;
         }
-        Ok(())
+        Err(DeviceError::NamedTwice(name.clone()).into())
     }
 
     /// Reads a device's superblock, and checks that it is the one that the store needs.
@@ -307,7 +311,8 @@ impl Disks {
     }
 }
 
-/// Keeps clients' data out of the blocks in which other programs look for signatures, unless they have some already.
+/// Keeps clients' data out of the blocks in which other programs look for signatures. Those that have some already are
+/// left to a later call.
 pub fn claim_probed_blocks(free: &mut Allocator) {
     let claimed = contents::PROBED.into_iter().filter(|at| free.claim(at / BLOCK)).count() as u64;
     free.set_reserved(|reserved| reserved + claimed);
