@@ -40,7 +40,7 @@ impl Bucket {
             _ => weights.iter().map(|w| u64::from(*w)).sum(),
         };
         if sum > u64::from(u32::MAX) {
-            return Err(CrushError::Weight);
+            return Err(CrushError::TooHeavy);
         }
         let derived = match alg {
             BucketAlg::Uniform => Weights::Uniform(uniform),

@@ -41,6 +41,11 @@ pub enum CrushError {
     ClassBound { osd: i32, has: String, wanted: String },
     #[error("weight is out of range")]
     Weight,
+    #[error(
+        "a bucket would be too heavy: a root must weigh less than 65536, any other less than 32768. Lower all weights by \
+         the same factor, and set osd_crush_initial_weight for new OSDs"
+    )]
+    TooHeavy,
     #[error("the bucket's algorithm has no room for another item")]
     BucketFull,
     #[error("there is no free rule id")]
@@ -71,7 +76,7 @@ impl CrushError {
             Self::NotABucket(_) => ENOTDIR,
             Self::NotEmpty(_) => ENOTEMPTY,
             Self::Loop(_) => ELOOP,
-            Self::Weight => EOVERFLOW,
+            Self::Weight | Self::TooHeavy => EOVERFLOW,
             Self::BucketFull | Self::NoFreeRule => ENOSPC,
             Self::AlreadyRenamed { .. } => EALREADY,
             Self::InvalidName(_)

@@ -113,6 +113,10 @@ impl CrushMap {
         let version = self.tunables.straw_calc_version;
         let bucket = self.bucket_mut(bucket).ok_or(CrushError::NoSuchId(bucket))?;
         if let Some(pos) = bucket.position_of(item) {
+            // Clients read a larger weight as negative, and that item would get all the data. An imported one may shrink.
+            if u64::from(weight) > WEIGHT_MAX && weight > bucket.item_weight(pos) {
+                return Err(CrushError::TooHeavy);
+            }
             bucket.set_item_weight(pos, weight, version)?;
         }
         Ok(bucket.weight)

@@ -17,8 +17,9 @@ pub struct CompileError {
 
 type Result<T> = std::result::Result<T, CompileError>;
 
-/// Ceph: `CRUSH_MAX_DEVICE_WEIGHT`, `CRUSH_MAX_BUCKET_WEIGHT`.
-const DEVICE_WEIGHT_MAX: f32 = 100.0;
+/// Ceph allows only 100 (`CRUSH_MAX_DEVICE_WEIGHT`), but a larger disk gets its size in TiB all the same.
+const DEVICE_WEIGHT_MAX: f32 = 32767.0;
+/// Ceph: `CRUSH_MAX_BUCKET_WEIGHT`.
 const BUCKET_WEIGHT_MAX: f32 = 65535.0;
 
 /// Limits the size of tables that are indexed by bucket id.

@@ -149,6 +149,28 @@ fn names_and_weights_are_checked() {
 }
 
 #[test]
+fn no_bucket_gets_a_weight_that_clients_would_read_as_negative() {
+    let mut map = cluster();
+    let weight = |weight| weight_from_float(weight).unwrap();
+    for osd in [0, 2] {
+        map.reweight_item(osd, weight(30_000.0)).unwrap();
+    }
+    assert_eq!(map.clone().reweight_item(1, weight(3000.0)), Err(CrushError::TooHeavy));
+    assert_eq!(map.clone().insert_item(4, weight(3000.0), "osd.4", &loc(&[("host", "h0")])), Err(CrushError::TooHeavy));
+    let new_host = loc(&[("host", "h2"), ("root", "default")]);
+    assert_eq!(map.clone().insert_item(4, weight(6000.0), "osd.4", &new_host), Err(CrushError::TooHeavy));
+    map.insert_item(4, weight(3000.0), "osd.4", &new_host).unwrap();
+    check(&map);
+}
+
+#[test]
+fn a_map_with_a_disk_of_one_pebibyte_can_be_edited_as_text() {
+    let mut map = cluster();
+    map.reweight_item(0, 1024 << 16).unwrap();
+    assert_eq!(weight(&CrushMap::compile(&map.decompile()).unwrap(), "osd.0"), 1024 << 16);
+}
+
+#[test]
 fn a_map_that_contains_itself_is_found_out_and_survived() {
     let map = cluster();
     let mut bytes = denc::to_bytes(&map, u64::MAX).to_vec();

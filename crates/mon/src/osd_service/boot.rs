@@ -1,5 +1,6 @@
 //! Marks OSDs up (Ceph: `OSDMonitor::preprocess_boot`, `prepare_boot`).
 
+use crush::CrushError;
 use messages::{ClogLevel, MOSDBoot};
 use node::{ConnId, Level};
 use osdmap::{Incremental, OsdInfo, OsdMap, WEIGHT_IN, flag, state};
@@ -221,8 +222,12 @@ impl Mon {
             let weight = self.initial_weight(osd, metadata);
             let name = format!("osd.{osd}");
             if let Err(why) = crush.create_or_move_item(osd, (weight * 65536.0) as u32, &name, &place) {
-                let text =
-                    format!("{name} is in no place of the CRUSH map and gets no data: {why}; check its crush_location");
+                let advice = match why {
+                    CrushError::TooHeavy => "",
+                    CrushError::Weight => "; check osd_crush_initial_weight",
+                    _ => "; check its crush_location",
+                };
+                let text = format!("{name} is in no place of the CRUSH map and gets no data: {why}{advice}");
                 return self.pending.clog(ClogLevel::Warn, text);
             }
         }
