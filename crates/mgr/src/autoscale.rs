@@ -12,6 +12,7 @@ use types::dump::{Dump, general_float};
 use types::table::Table;
 use types::{OsdId, PgPool, PoolId, pg_autoscale_mode_name, pool};
 
+use crate::pool_use::PoolUse;
 use crate::stats::PgMap;
 use crate::text;
 
@@ -137,7 +138,7 @@ pub fn status(pgs: &PgMap, map: &OsdMap, pgs_per_osd: u64) -> Vec<PoolStatus> {
     for (id, pool) in &map.pools {
         let Some(root) = root_of(map, pool).filter(|root| !roots.overlapping.contains(root)) else { continue };
         let Some(at) = roots.group(root).filter(|at| roots.groups[*at].capacity > 0) else { continue };
-        let used = sums.get(id).map_or(0, |sum| sum.stats.sum.num_bytes.max(0) as u64);
+        let used = sums.get(id).map_or(0, |sum| PoolUse::stored_in(pool, sum));
         let status = measure(map, (*id, &**pool), root, used, &roots.groups[at]);
         let kind = if status.bulk { &mut bulk } else { &mut small };
         kind.push((status, pool, at));
@@ -369,6 +370,21 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_pool_counts_with_its_omaps_and_without_its_holes() {
+        let (map, expected) = recorded(
+            include_bytes!("../testdata/autoscale/options.osdmap.gz"),
+            include_str!("../testdata/autoscale/options.jsonl"),
+        );
+        let (mut pgs, pool) = (stats(&map, &expected), expected[0]["pool_id"].as_i64().unwrap());
+        let copies = i64::from(map.pools[&pool].size);
+        let space =
+            types::StoreStatfs { data_stored: 5000 * copies, omap_allocated: 700 * copies, ..Default::default() };
+        pgs.pool_space.insert((pool, 0), space);
+        let ours: Value = serde_json::from_str(&status(&pgs, &map, 100)[0].dump().to_json()).unwrap();
+        assert_eq!(ours["logical_used"].as_f64(), Some(5700.0));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use crush::TreeItem;
 use osdmap::{OsdMap, tree_cells, tree_name, weight_cell};
-use sorted::SortedSet;
+use sorted::{SortedMap, SortedSet};
 use types::dump::Dump;
 use types::errno::EINVAL;
 use types::table::Table;
@@ -78,6 +78,8 @@ impl<'a> OsdDf<'a> {
             average += &usage(osd);
         });
         let average = average.used_raw_ratio() * 100.0;
+        let mut pgs_on: SortedMap<OsdId, usize> = SortedMap::new();
+        pgs.pgs.values().flat_map(|stat| &stat.acting).for_each(|osd| *pgs_on.entry(*osd).or_default() += 1);
         let row = |item: TreeItem| {
             let mut stat = StoreStatfs::default();
             // The numbers of a bucket are sums over the OSDs below it that are in.
@@ -87,10 +89,7 @@ impl<'a> OsdDf<'a> {
             let utilization = stat.used_raw_ratio() * 100.0;
             let var = if average > 0.0 { utilization / average } else { 1.0 };
             let (pgs, reweight) = match item.id {
-                osd @ 0.. => (
-                    pgs.pgs.values().filter(|s| s.acting.contains(&osd)).count(),
-                    f64::from(map.weight(osd)) / 65_536.0,
-                ),
+                osd @ 0.. => (pgs_on.get(&osd).copied().unwrap_or(0), f64::from(map.weight(osd)) / 65_536.0),
                 _ => (0, -1.0),
             };
             Row { item, stat, pgs, utilization, var, reweight }

@@ -28,6 +28,15 @@ pub struct PoolUse {
 impl PoolUse {
     /// Ceph: `PGMapDigest::dump_object_stat_sum`.
     pub fn new(pgs: &PgMap, map: &OsdMap, p: &PgPool, stat: &PoolStat) -> Self {
+        Self::with_avail(p, stat, rule_avail(pgs, map, p))
+    }
+
+    /// [`Self::stored`], without the work of finding out how much is available.
+    pub fn stored_in(p: &PgPool, stat: &PoolStat) -> u64 {
+        Self::with_avail(p, stat, 0).stored()
+    }
+
+    fn with_avail(p: &PgPool, stat: &PoolStat, avail_raw: u64) -> Self {
         let sum = &stat.stats.sum;
         let mut copies = f64::from(p.size);
         if sum.num_object_copies > 0 {
@@ -45,7 +54,7 @@ impl PoolUse {
         };
         let [stored_data, stored_omap, used_data, used_omap] =
             [stored_data, stored_omap, used_data, used_omap].map(|n| n.max(0).cast_unsigned());
-        let (used, avail_raw) = (used_data + used_omap, rule_avail(pgs, map, p));
+        let used = used_data + used_omap;
         let percent = if used + avail_raw > 0 { used as f64 / (used + avail_raw) as f64 } else { 0.0 };
         let max_avail = each(avail_raw.cast_signed());
         let objects = sum.num_objects.max(0) as u64;
@@ -98,7 +107,8 @@ fn rule_avail(pgs: &PgMap, map: &OsdMap, p: &PgPool) -> u64 {
     let all: f64 = weights.values().sum();
     let full = f64::from(map.full_ratio);
     let avail = |(osd, weight): (&OsdId, &f64)| {
-        let statfs = pgs.osds.get(osd)?.statfs.clone();
+        // An OSD that was out has no size until its next report.
+        let statfs = &pgs.osds.get(osd).filter(|stat| stat.statfs.total > 0)?.statfs;
         let unusable = statfs.total as f64 * (1.0 - full);
         (*weight > 0.0).then(|| (statfs.available as f64 - unusable).max(0.0) * all / weight)
     };

@@ -21,6 +21,7 @@ pub struct PgMap {
     pub version: u64,
     pub stamp: UTime,
     pub pgs: Pgs,
+    /// As in Ceph, an OSD that is out has no size, so that it does not count as capacity.
     pub osds: SortedMap<OsdId, OsdStat>,
     /// The space that each pool uses on each OSD.
     pub pool_space: BTreeMap<(PoolId, OsdId), StoreStatfs>,
@@ -63,7 +64,8 @@ impl PgMap {
         self.version += 1;
         self.stamp = now.wall;
         if map.exists(from) {
-            self.osds.insert(from, m.osd_stat.clone());
+            let statfs = if map.is_in(from) { m.osd_stat.statfs.clone() } else { StoreStatfs::default() };
+            self.osds.insert(from, OsdStat { statfs, ..m.osd_stat.clone() });
             self.pool_space.retain(|(_, osd), _| *osd != from);
             self.pool_space.extend(m.pool_stat.iter().map(|(pool, space)| ((*pool, from), space.clone())));
         }
@@ -88,7 +90,11 @@ impl PgMap {
         self.note_merges(map);
         self.pgs.retain(|id| map.pg_exists(*id));
         self.osds.retain(|osd, _| map.exists(*osd));
-        self.pool_space.retain(|(pool, osd), _| map.exists(*osd) && map.pools.contains_key(pool));
+        for (_, stat) in self.osds.iter_mut().filter(|(osd, _)| !map.is_in(**osd)) {
+            stat.statfs = StoreStatfs::default();
+        }
+        // Unlike in Ceph, a dead OSD's copies do not count beside those that replace them.
+        self.pool_space.retain(|(pool, osd), _| (map.is_up(*osd) || map.is_in(*osd)) && map.pools.contains_key(pool));
         for (pool, info) in &map.pools {
             for seed in 0..info.pg_num {
                 let id = PgId::new(*pool, seed);
@@ -298,6 +304,30 @@ mod tests {
         assert_eq!(purged(&pgs), 0, "a late report from before the merge");
         report(&mut pgs, &after, 6, 0, &[(3, 1)]);
         assert_eq!(purged(&pgs), 1);
+    }
+
+    #[test]
+    fn an_osd_that_is_out_is_no_capacity_and_its_copies_count_until_it_is_down() {
+        let now = Now { mono: Duration::ZERO, wall: UTime::ZERO };
+        let (mut pgs, mut map) = (PgMap::default(), OsdMap::default());
+        map.set_max_osd(1);
+        map.pools.insert(1, types::PgPool::default().into());
+        let space = StoreStatfs { total: 100, allocated: 7, ..StoreStatfs::default() };
+        let osd_stat = OsdStat { statfs: space.clone(), ..OsdStat::default() };
+        let m = MPGStats { osd_stat, pool_stat: [(1, space)].into(), ..MPGStats::default() };
+        let (up, is_in) = (osdmap::state::UP, osdmap::WEIGHT_IN);
+        // Bits of the state are toggled.
+        for (state, weight, expected) in [(up, is_in, (100, 7)), (0, 0, (0, 7)), (up, 0, (0, 0))] {
+            let mut inc = osdmap::Incremental::after(&map);
+            inc.new_weight.insert(0, weight);
+            inc.new_state.extend((state != 0).then_some((0, state)));
+            map.apply(&inc).unwrap();
+            pgs.follow(now, &map);
+            if map.is_up(0) {
+                pgs.report(now, 0, &m, &map);
+            }
+            assert_eq!((pgs.osds[&0].statfs.total, pgs.pools(&map)[&1].store_stats.allocated), expected);
+        }
     }
 
     #[test]

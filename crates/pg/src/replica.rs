@@ -295,12 +295,18 @@ impl Replica {
     /// The primary shares the history (Ceph: `proc_primary_info`).
     fn history_shared(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: &MOSDPGInfo2) {
         pg.update_history(env, &m.info.history);
-        // If we took over before the next write, errors that have been repaired would be back, and new ones forgotten.
+        // If we took over before the next write, errors that have been repaired would be back, and what the last
+        // scrub has found forgotten.
         let (ours, theirs) = (&mut pg.info.stats.stats.sum, &m.info.stats.stats.sum);
         if ours.num_scrub_errors != theirs.num_scrub_errors {
             ours.num_scrub_errors = theirs.num_scrub_errors;
             ours.num_shallow_scrub_errors = theirs.num_shallow_scrub_errors;
             ours.num_deep_scrub_errors = theirs.num_deep_scrub_errors;
+            pg.dirty.info = true;
+        }
+        let omap = (theirs.num_omap_bytes, theirs.num_omap_keys, theirs.num_large_omap_objects);
+        if (ours.num_omap_bytes, ours.num_omap_keys, ours.num_large_omap_objects) != omap {
+            (ours.num_omap_bytes, ours.num_omap_keys, ours.num_large_omap_objects) = omap;
             pg.dirty.info = true;
         }
         if pg.info.purged_snaps != m.info.purged_snaps {

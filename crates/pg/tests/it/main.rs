@@ -492,9 +492,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["scrub_chunk", n] => (c.cfg.scrub.chunk_min, c.cfg.scrub.chunk_max) = (num(n) as usize, num(n) as usize),
         // From this number of keys on, an omap counts as large.
         ["large_omap", n] => c.cfg.scrub.large_omap_keys = num(n) as u64,
-        // The number of large omaps that the last deep scrub found.
-        ["large_omaps"] => {
-            let sum = &c.pg(primary).expect("a PG").info().stats.stats.sum;
+        // The number of large omaps that the last deep scrub found, as the primary or another OSD knows it.
+        ["large_omaps", osd @ ..] => {
+            let sum = &c.pg(osd.first().map_or(primary, |osd| num(osd))).expect("a PG").info().stats.stats.sum;
             return Some(sum.num_large_omap_objects.to_string());
         }
         ["repairs_max", n] => c.cfg.scrub.repairs_max = num(n) as usize,
