@@ -527,11 +527,12 @@ impl ObjectRead for MemStore {
         let Some(object) = self.object(coll, oid) else { return Ok(found) };
         let is_readable = |i: &u64| !object.data_unreadable && !object.bad_pages.contains(i);
         for i in crate::blocks_touched(wanted, object.size).filter(|i| object.pages.contains_key(i) && is_readable(i)) {
-            let has_page = |other| {
-                self.object(coll, other).is_some_and(|o| i < o.size / PAGE && o.pages.get(&i) == object.pages.get(&i))
+            let shared_len = |other| {
+                let other = self.object(coll, other).filter(|o| o.pages.get(&i) == object.pages.get(&i))?;
+                crate::shareable_len(i, object.size, other.size)
             };
-            if let Some(first) = others.iter().position(has_page) {
-                found[first].insert(i * PAGE, PAGE);
+            if let Some((ranges, len)) = found.iter_mut().zip(others).find_map(|(set, o)| Some((set, shared_len(o)?))) {
+                ranges.insert(i * PAGE, len);
             }
         }
         Ok(found)

@@ -50,13 +50,18 @@ impl OmapPage {
     }
 }
 
-/// The numbers of the whole blocks of an object that ranges touch, in order and each once.
+/// The numbers of the blocks of an object that ranges touch, in order and each once.
 pub fn blocks_touched(ranges: &IntervalSet, size: u64) -> impl Iterator<Item = u64> {
     let mut next = 0;
     ranges.iter().flat_map(move |(off, len)| {
-        let end = off.saturating_add(len).div_ceil(BLOCK).min(size / BLOCK);
+        let end = off.saturating_add(len).div_ceil(BLOCK).min(size.div_ceil(BLOCK));
         std::mem::replace(&mut next, end).max(off / BLOCK)..end
     })
+}
+
+/// The length of a block of an object, if one of `other_size` can share it: a partial one only with an object of the same size.
+pub fn shareable_len(block: u64, size: u64, other_size: u64) -> Option<u64> {
+    (block < size.min(other_size) / BLOCK || size == other_size).then(|| BLOCK.min(size - block * BLOCK))
 }
 
 /// The first key after all those that begin with `prefix`; `None` if there is none.
@@ -86,7 +91,7 @@ pub struct Statfs {
     /// The space that objects' data occupies on the disk, and its logical size.
     pub allocated: u64,
     pub stored: u64,
-    /// The space of the log, metadata and omap.
+    /// The space of the log, and of metadata other than omaps.
     pub internal_metadata: u64,
     pub omap_allocated: u64,
     pub compressed: CompressedSpace,

@@ -20,6 +20,8 @@ use crate::old_copy::changed_ranges;
 const RELATIVES_MAX: usize = 32;
 /// The oldest clones are searched as well, since images are often rolled back to one of their first snapshots.
 const OLDEST_MAX: usize = 4;
+/// Distant clones are not searched for what can be one part in so many of an object at most.
+const MISSED_PART: u64 = 32;
 
 /// The members that may have blocks of an object, among those that the receiver `has`.
 pub(crate) fn relatives(set: &SnapSet, soid: &HObject, has: impl Fn(&HObject) -> bool) -> Vec<HObject> {
@@ -44,9 +46,19 @@ fn nearest_and_oldest(mut older: impl DoubleEndedIterator<Item = HObject>) -> Ve
 
 /// Whether the head may have been rolled back past the clone with this index while that was the newest. Its overlap is then
 /// cut down to those of the clones before it.
+///
+/// Trimming the clone that it was rolled back to cuts down the overlap before it further. All that is left to see then is
+/// that the restored data has changed twice.
 fn may_be_rolled_back(set: &SnapSet, index: usize) -> bool {
     let overlap = |i: usize| set.clone_overlap.get(&set.clones[i]);
-    index > 0 && overlap(index).zip(overlap(index - 1)).is_some_and(|(own, before)| own.is_subset_of(before))
+    let Some((own, before)) = overlap(index).zip(index.checked_sub(1).and_then(overlap)) else { return false };
+    let older = &set.clones[..index];
+    let searched = older.iter().rev().take(RELATIVES_MAX).chain(older.iter().take(OLDEST_MAX));
+    let size = searched.filter_map(|clone| set.clone_size.get(clone).copied()).max().unwrap_or(0);
+    let mut changed_twice = IntervalSet::from_iter([(0, size)]);
+    changed_twice.subtract(own);
+    changed_twice.subtract(before);
+    own.is_subset_of(before) || changed_twice.size() > size / MISSED_PART
 }
 
 /// Makes members of the family the only sources of their ranges, and drops the sources that provide nothing.
@@ -180,17 +192,25 @@ mod tests {
     fn searched(overlaps: &[(u64, u64)], snap: SnapId, has: impl Fn(SnapId) -> bool) -> Vec<SnapId> {
         let clones = (1..).take(overlaps.len()).collect();
         let clone_overlap = (1..).zip(overlaps.iter().map(|range| IntervalSet::from_iter([*range]).into())).collect();
-        let set = SnapSet { clones, clone_overlap, ..SnapSet::default() };
+        let clone_size = (1..).zip(overlaps.iter().map(|_| 50)).collect();
+        let set = SnapSet { clones, clone_overlap, clone_size, ..SnapSet::default() };
         relatives(&set, &HObject::default().with_snap(snap), |member| has(member.snap)).iter().map(|o| o.snap).collect()
     }
 
     #[test]
     fn distant_older_clones_are_searched_only_after_a_rollback() {
-        let (written, rolled_back) = ([(0, 50), (10, 50), (20, 50), (30, 50)], [(0, 50), (10, 50), (10, 40), (30, 50)]);
+        let (written, rolled_back) = ([(10, 40), (0, 40), (10, 40), (0, 40)], [(10, 40), (0, 40), (10, 30), (0, 50)]);
         assert_eq!(searched(&written, 4, |_| true), [3, SNAP_HEAD]);
         assert_eq!(searched(&rolled_back, 4, |_| true), [3, 2, 1, SNAP_HEAD]);
         assert_eq!(searched(&rolled_back, SNAP_HEAD, |_| true), [4]);
         assert_eq!(searched(&rolled_back, SNAP_HEAD, |snap| snap != 4), [3, 2, 1]);
+    }
+
+    #[test]
+    fn a_rollback_is_noticed_after_its_clone_was_trimmed() {
+        // The first ten bytes were written before the snapshot that is gone, and the last twenty after it.
+        assert_eq!(searched(&[(10, 20), (0, 30)], SNAP_HEAD, |_| true), [2, 1]);
+        assert_eq!(searched(&[(10, 39), (0, 49)], SNAP_HEAD, |_| true), [2]);
     }
 
     #[test]

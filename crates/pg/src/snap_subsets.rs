@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use os::BLOCK;
 use types::{HObject, IntervalSet, SNAP_HEAD, SnapId, SnapSet};
 
 /// Ranges that have this size on average are worth copying, however many there are: they keep their blocks shared.
@@ -35,7 +36,7 @@ pub(crate) fn head_subsets(
 ) -> Subsets {
     let mut out = Subsets { data: whole(size), clones: BTreeMap::new() };
     let older = set.clones.iter().rev().map(|clone| (*clone, *clone));
-    out.share(head, older, set, has);
+    out.share((head, size), older, set, has);
     out.limited(size, limit)
 }
 
@@ -50,10 +51,10 @@ pub(crate) fn clone_subsets(
     let at = set.clones.iter().position(|c| *c == soid.snap)?;
     let mut out = Subsets { data: whole(size), clones: BTreeMap::new() };
     let (older, newer) = (&set.clones[..at], &set.clones[at + 1..]);
-    out.share(soid, older.iter().rev().map(|clone| (*clone, *clone)), set, &has);
+    out.share((soid, size), older.iter().rev().map(|clone| (*clone, *clone)), set, &has);
     // The overlap of two neighbours is stored with the older one.
     let newer = newer.iter().chain(&[SNAP_HEAD]).zip(&set.clones[at..]);
-    out.share(soid, newer.map(|(member, before)| (*member, *before)), set, &has);
+    out.share((soid, size), newer.map(|(member, before)| (*member, *before)), set, &has);
     Some(out.limited(size, limit))
 }
 
@@ -70,20 +71,29 @@ fn whole(size: u64) -> IntervalSet {
     IntervalSet::from_iter([(0, size)])
 }
 
+/// The part of the ranges that fills blocks, of which the last one ends with the object.
+fn whole_blocks(ranges: &IntervalSet, size: u64) -> IntervalSet {
+    let inner = |(off, len): (u64, u64)| {
+        let (start, end) =
+            (off.next_multiple_of(BLOCK), if off + len == size { size } else { (off + len) / BLOCK * BLOCK });
+        (start < end).then(|| (start, end - start))
+    };
+    ranges.iter().filter_map(inner).collect()
+}
+
 impl Subsets {
     /// Copies as much as possible from the nearest member that the receiver has. `neighbours` are the members in order of
     /// distance, each with the clone that has its overlap with the one before.
     fn share(
         &mut self,
-        soid: &HObject,
+        (soid, size): (&HObject, u64),
         neighbours: impl Iterator<Item = (SnapId, SnapId)> + Clone,
         set: &SnapSet,
         has: impl Fn(&HObject) -> bool,
     ) {
         let mut members = neighbours.clone().map(|(member, _)| soid.with_snap(member)).enumerate();
         let Some((distance, nearest)) = members.find(|(_, member)| has(member)) else { return };
-        // Another member may already provide a part.
-        let mut shared = self.data.clone();
+        let mut shared = whole(size);
         for (_, overlap_of) in neighbours.take(distance + 1) {
             let Some(overlap) = set.clone_overlap.get(&overlap_of) else { return };
             shared.intersection_of(overlap);
@@ -91,8 +101,16 @@ impl Subsets {
                 return;
             }
         }
+        // Another member may already provide a part. A block that is put together from two would be shared with neither.
+        for other in self.clones.values_mut() {
+            let mut taken_over = whole_blocks(&shared, size);
+            taken_over.subtract(&whole_blocks(other, size));
+            other.subtract(&taken_over);
+            shared.subtract(other);
+        }
         self.data.subtract(&shared);
         self.clones.insert(nearest, shared);
+        self.clones.retain(|_, ranges| !ranges.is_empty());
     }
 
     /// Many small ranges cost more than they save.
@@ -151,6 +169,20 @@ mod tests {
         let got = clone_subsets(&family(), &soid(2), |c| c.snap == 6, 10).expect("a member");
         assert_eq!(got.data, ranges(&[(0, 20)]));
         assert_eq!(clone_subsets(&family(), &soid(3), |_| true, 10), None);
+    }
+
+    #[test]
+    fn a_block_comes_from_the_neighbour_that_has_all_of_it() {
+        let (size, mut set) = (3 * BLOCK + 100, family());
+        set.clone_size.insert(4, size);
+        set.clone_overlap.insert(2, ranges(&[(0, BLOCK + 10), (BLOCK + 20, 2 * BLOCK)]).into());
+        set.clone_overlap.insert(4, whole(size).into());
+        let got = clone_subsets(&set, &soid(4), HObject::is_snap, 10).expect("a member");
+        let (older, newer) = ([(0, BLOCK), (2 * BLOCK, BLOCK)], [(BLOCK, BLOCK), (3 * BLOCK, 100)]);
+        assert_eq!(
+            got,
+            Subsets { data: ranges(&[]), clones: [(soid(2), ranges(&older)), (soid(6), ranges(&newer))].into() }
+        );
     }
 
     #[test]

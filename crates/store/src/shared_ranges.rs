@@ -47,9 +47,11 @@ impl Shared {
                 let mut row = None;
                 lookups += 1;
                 for (i, block) in std::mem::take(&mut blocks) {
-                    match i < other.size / BLOCK && self.block_of(state, other, &mut row, i, Wait::Yes)? == block {
-                        true => ranges.insert(i * BLOCK, BLOCK),
-                        false => blocks.push((i, block)),
+                    match os::shareable_len(i, onode.size, other.size) {
+                        Some(len) if self.block_of(state, other, &mut row, i, Wait::Yes)? == block => {
+                            ranges.insert(i * BLOCK, len);
+                        }
+                        _ => blocks.push((i, block)),
                     }
                 }
             }

@@ -42,12 +42,34 @@ impl Workload {
         self.run(n, |op| blocks.into_iter().fold(op, |op, i| op.write(i * BLOCK, data.clone().into())));
     }
 
-    /// Takes a snapshot, and then writes to each object, deletes it, or rolls it back.
-    fn round(&mut self) {
+    /// Writes a few bytes, and not a whole block.
+    fn patch(&mut self, n: usize, off: u64) {
+        let data = self.rng.next().to_le_bytes().to_vec();
+        self.run(n, |op| op.write(off, data.into()));
+    }
+
+    /// Returns the snapshot's name and number.
+    fn snapshot(&mut self) -> (String, SnapId) {
         let name = format!("snap-{}", self.snaps.len());
         let request = Request::PoolOp { pool: self.pool, op: PoolOp::CreateSnap, name: name.clone(), snap: 0 };
         let Reply::Map(map) = self.cluster.ask(request) else { panic!("no snapshot") };
-        self.snaps.push(map.pool(self.pool).unwrap().snap_by_name(&name).unwrap());
+        let snap = map.pool(self.pool).unwrap().snap_by_name(&name).unwrap();
+        self.snaps.push(snap);
+        (name, snap)
+    }
+
+    /// Starts an OSD that was killed, and checks that it ends up with as many blocks as the others.
+    fn recover_exactly(&mut self, osd: usize) {
+        self.cluster.start_osd(osd);
+        self.cluster.wait_up(3);
+        self.cluster.wait_clean();
+        self.cluster.compare_replicas();
+        assert_eq!(self.blocks_on(osd), self.blocks_on((osd + 1) % 3), "osd.{osd}");
+    }
+
+    /// Takes a snapshot, and then writes to each object, deletes it, or rolls it back.
+    fn round(&mut self) {
+        self.snapshot();
         for (n, size) in SIZES.into_iter().enumerate() {
             let blocks: Vec<u64> = (0..self.rng.between(1, size)).map(|_| self.rng.below(size)).collect();
             self.write(n, blocks);
@@ -127,6 +149,52 @@ fn blocks_stay_shared_if_the_primary_and_a_replica_both_lack_them() {
         let blocks = [0, 1, 2].map(|osd| work.blocks_on(osd));
         assert_eq!(blocks, [blocks[2]; 3], "SIM_SNAP_SEED={seed}");
     }
+}
+
+#[test]
+fn blocks_stay_shared_if_the_snapshot_of_a_rollback_was_removed() {
+    let mut work = Workload::new(1, &[]);
+    let all = || 0..SIZES.len();
+    for _ in 0..3 {
+        work.snapshot();
+        all().for_each(|n| work.write(n, [0]));
+        let (name, good) = work.snapshot();
+        all().for_each(|n| work.run(n, |op| op.truncate(BLOCK)));
+        work.snapshot();
+        all().for_each(|n| work.run(n, |op| op.rollback(good)));
+        work.cluster.ask(Request::PoolOp { pool: work.pool, op: PoolOp::DeleteSnap, name, snap: 0 });
+        work.cluster.run(10);
+    }
+    work.cluster.kill_osd(0);
+    work.cluster.wipe_osd(0);
+    work.recover_exactly(0);
+}
+
+#[test]
+fn blocks_that_are_written_in_part_stay_shared() {
+    let mut work = Workload::new(1, &[]);
+    for osd in 0..3 {
+        work.cluster.kill_osd(osd);
+        for round in 0..3 {
+            work.snapshot();
+            (2..SIZES.len()).for_each(|n| work.patch(n, 2 * round * BLOCK + 512));
+        }
+        work.recover_exactly(osd);
+    }
+}
+
+#[test]
+fn a_partial_last_block_stays_shared_after_a_rollback() {
+    let mut work = Workload::new(1, &[]);
+    let patch_ends = |work: &mut Workload| (0..SIZES.len()).for_each(|n| work.patch(n, SIZES[n] * BLOCK));
+    patch_ends(&mut work);
+    let (_, good) = work.snapshot();
+    patch_ends(&mut work);
+    work.snapshot();
+    (0..SIZES.len()).for_each(|n| work.run(n, |op| op.rollback(good)));
+    work.cluster.kill_osd(0);
+    work.cluster.wipe_osd(0);
+    work.recover_exactly(0);
 }
 
 /// From 4 KiB on, the store keeps a snapset as a base and a patch.

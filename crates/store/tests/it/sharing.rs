@@ -208,9 +208,15 @@ fn shared_blocks_are_found_in_the_first_object_that_has_them() {
         let found = |wanted: &[(u64, u64)]| -> Vec<Vec<(u64, u64)>> {
             let found =
                 store.shared_ranges(COLL, &object(0), &wanted.iter().copied().collect(), &[3, 1, 2].map(object));
-            found.unwrap().iter().map(|set| set.iter().map(|(off, len)| (off / BLOCK, len / BLOCK)).collect()).collect()
+            found
+                .unwrap()
+                .iter()
+                .map(|set| set.iter().map(|(off, len)| (off / BLOCK, len.div_ceil(BLOCK))).collect())
+                .collect()
         };
-        assert_eq!(found(&[(0, u64::MAX)]), [vec![], vec![(1, 1), (3, 2), (6, blocks - 6)], vec![(2, 1)]]);
+        assert_eq!(found(&[(0, u64::MAX)]), [vec![], vec![(1, 1), (3, 2), (6, blocks - 5)], vec![(2, 1)]]);
         assert_eq!(found(&[(2 * BLOCK + 1, 1), (3 * BLOCK - 1, 2)]), [vec![], vec![(3, 1)], vec![(2, 1)]]);
+        change(&store, TxOp::Truncate { coll: COLL, oid: object(1), size: blocks * BLOCK + 8 });
+        assert_eq!(found(&[(blocks * BLOCK, 7)]), [vec![], vec![], vec![(blocks, 1)]]);
     }
 }
