@@ -64,6 +64,9 @@ pub struct Disk {
     kind: &'static str,
     /// `MODEL_SERIAL`; empty if unknown.
     id: String,
+    /// Its link in `/dev/disk/by-path`, which tells its slot; empty if there is none.
+    slot: String,
+    can_discard: bool,
 }
 
 /// The disk that contains a file or a folder, or that `path` itself is, if the kernel knows it.
@@ -84,7 +87,15 @@ pub fn disk(path: &Path) -> Option<Disk> {
     };
     // Virtual disks have it in another place.
     let serial = Some(of("device/serial")).filter(|s| !s.is_empty()).unwrap_or_else(|| of("serial"));
-    Some(Disk { name, kind, id: disk_id(&of("device/model"), &serial) })
+    let slot = link_to(&Path::new("/dev").join(&name), Path::new("/dev/disk/by-path")).unwrap_or_default();
+    let can_discard = of("queue/discard_granularity").parse::<u64>().is_ok_and(|bytes| bytes > 0);
+    Some(Disk { name, kind, id: disk_id(&of("device/model"), &serial), slot, can_discard })
+}
+
+/// The link in `folder` that leads to `target`; of several, the first by name.
+fn link_to(target: &Path, folder: &Path) -> Option<String> {
+    let links = folder.read_dir().ok()?.flatten().map(|entry| entry.path());
+    links.filter(|link| link.canonicalize().is_ok_and(|to| to == target)).min().map(|link| link.display().to_string())
 }
 
 /// Joins model and serial number; empty without a serial number, because the model alone does not identify a disk.
@@ -97,14 +108,20 @@ fn disk_id(model: &str, serial: &str) -> String {
 
 /// The fields of `ceph osd metadata` and `ceph mon metadata` that list a daemon's disks (Ceph: `get_device_metadata`).
 pub fn inventory<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> Vec<(&'static str, String)> {
-    let by_name: SortedMap<&str, &str> = disks.into_iter().map(|disk| (&*disk.name, &*disk.id)).collect();
+    let by_name: SortedMap<&str, &Disk> = disks.into_iter().map(|disk| (&*disk.name, disk)).collect();
     if by_name.is_empty() {
         return Vec::new();
     }
     let names: Vec<&str> = by_name.keys().copied().collect();
-    let known = by_name.iter().filter(|(_, id)| !id.is_empty());
-    let ids: Vec<String> = known.map(|(name, id)| format!("{name}={id}")).collect();
-    vec![("devices", names.join(",")), ("device_ids", ids.join(","))]
+    let pairs = |value: fn(&Disk) -> &str| {
+        let known = by_name.values().filter(|disk| !value(disk).is_empty());
+        known.map(|disk| format!("{}={}", disk.name, value(disk))).collect::<Vec<_>>().join(",")
+    };
+    vec![
+        ("devices", names.join(",")),
+        ("device_ids", pairs(|disk| &disk.id)),
+        ("device_paths", pairs(|disk| &disk.slot)),
+    ]
 }
 
 impl Disk {
@@ -126,6 +143,7 @@ pub fn store_metadata(block: Option<&Disk>, db: Option<&Disk>, wal: Option<&Disk
             ("bluestore_bdev_rotational", block.rotational()),
             ("bluestore_bdev_type", block.kind.to_owned()),
             ("bluestore_bdev_devices", block.name.clone()),
+            ("bluestore_bdev_support_discard", u8::from(block.can_discard).to_string()),
         ]);
     }
     fields
@@ -165,17 +183,30 @@ pub fn seed() -> u64 {
 mod tests {
     use super::*;
 
+    fn disk(name: &str, kind: &'static str, id: &str) -> Disk {
+        Disk { name: name.to_owned(), kind, id: id.to_owned(), slot: String::new(), can_discard: false }
+    }
+
     #[test]
     fn a_disk_is_named_by_model_and_serial_number() {
         assert_eq!(disk_id("Samsung SSD 970 ", "S4EV "), "Samsung_SSD_970_S4EV");
         assert_eq!((disk_id("", "S4EV"), disk_id("QEMU HARDDISK", "")), ("S4EV".to_owned(), String::new()));
-        let disk = Disk { name: "sda".to_owned(), kind: "hdd", id: "X_1".to_owned() };
-        assert_eq!(inventory([&disk]), [("devices", "sda".to_owned()), ("device_ids", "sda=X_1".to_owned())]);
+    }
+
+    #[test]
+    fn ids_and_slots_are_listed_where_they_are_known() {
+        let in_slot = Disk { slot: "/dev/disk/by-path/pci-1".to_owned(), ..disk("sdb", "hdd", "") };
+        let expected =
+            [("devices", "sda,sdb"), ("device_ids", "sda=X_1"), ("device_paths", "sdb=/dev/disk/by-path/pci-1")];
+        assert_eq!(
+            inventory([&in_slot, &disk("sda", "hdd", "X_1")]),
+            expected.map(|(name, value)| (name, value.to_owned()))
+        );
     }
 
     #[test]
     fn every_osd_has_a_device_class() {
-        let disk = Disk { name: "nvme0n1".to_owned(), kind: "nvme", id: String::new() };
+        let disk = disk("nvme0n1", "nvme", "");
         for (disk, class) in [(Some(&disk), "nvme"), (None, "hdd")] {
             assert!(store_metadata(disk, None, None).contains(&("default_device_class", class.to_owned())), "{disk:?}");
         }
@@ -183,7 +214,6 @@ mod tests {
 
     #[test]
     fn an_osd_lists_the_disk_of_its_metadata_and_log_once() {
-        let disk = |name: &str, kind, id: &str| Disk { name: name.to_owned(), kind, id: id.to_owned() };
         let (slow, fast) = (disk("sdb", "hdd", "H_1"), disk("nvme0n1", "nvme", "N_2"));
         let fields: SortedMap<_, _> = store_metadata(Some(&slow), Some(&fast), Some(&fast)).into_iter().collect();
         let names = ["devices", "device_ids", "bluestore_bdev_devices", "rotational", "journal_rotational"];

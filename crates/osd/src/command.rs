@@ -183,6 +183,10 @@ fn offset(json: &str) -> Result<HObject, (i32, String)> {
     })
 }
 
+fn parse(cmd: &[String]) -> Result<Args, (i32, String)> {
+    Args::parse(cmd).map_err(|_| (EINVAL, "invalid json".to_owned()))
+}
+
 fn not_supported(why: &str) -> (i32, String) {
     (EOPNOTSUPP, why.to_owned())
 }
@@ -224,11 +228,12 @@ impl Osd {
             }
             return cx.send(conn, Message::new(MCommandReply { r: -EACCES, ..MCommandReply::default() }).with_tid(tid));
         }
-        if self.is_for_another_primary(m) {
+        let args = parse(&m.cmd);
+        if args.as_ref().is_ok_and(|args| self.is_for_another_primary(args)) {
             // The client may have an old map, and would keep asking us. Unlike Ceph, which refuses, we answer for our own copy.
             self.share_map(cx, conn, 0);
         }
-        let reply = match self.run_command(cx, &m.cmd) {
+        let reply = match args.and_then(|args| self.run_command(cx, &args)) {
             Ok(Rendered::Now { status, data }) => MCommandReply { r: 0, rs: status, data: Bytes::from(data) },
             Ok(Rendered::AfterBench(bench)) => return self.start_bench(cx, conn, tid, *bench),
             Ok(Rendered::AfterCompaction(format)) => {
@@ -239,8 +244,8 @@ impl Osd {
         cx.send(conn, Message::new(reply).with_tid(tid));
     }
 
-    fn is_for_another_primary(&self, m: &MCommand) -> bool {
-        let pgid = Args::parse(&m.cmd).ok().and_then(|args| args.str("pgid")?.parse::<PgId>().ok());
+    fn is_for_another_primary(&self, args: &Args) -> bool {
+        let pgid = args.str("pgid").and_then(|pgid| pgid.parse::<PgId>().ok());
         pgid.is_some_and(|pgid| !self.pgs.get(&SpgId::from(pgid)).is_some_and(Pg::is_primary))
     }
 
@@ -251,7 +256,7 @@ impl Osd {
         } else {
             Dump::obj().with("prefix", command.trim()).to_json()
         };
-        let body = match self.run_command(cx, &[text]) {
+        let body = match parse(&[text]).and_then(|args| self.run_command(cx, &args)) {
             Ok(Rendered::Now { data, .. }) => data,
             Ok(Rendered::AfterBench(_)) => errno::admin_answer(EINVAL, "a benchmark is started with `ceph tell`"),
             Ok(Rendered::AfterCompaction(format)) => return self.start_compaction(cx, Asker::AdminSocket(id), format),
@@ -260,15 +265,14 @@ impl Osd {
         cx.out.push(Output::AdminReply { id, body });
     }
 
-    fn run_command(&mut self, cx: &mut Cx, cmd: &[String]) -> Result<Rendered, (i32, String)> {
-        let args = Args::parse(cmd).map_err(|_| (EINVAL, "invalid json".to_owned()))?;
+    fn run_command(&mut self, cx: &mut Cx, args: &Args) -> Result<Rendered, (i32, String)> {
         let prefix = args.prefix();
         if prefix == "assert" {
             // To test crash handling (Ceph: `debug_asok_assert_abort`).
             assert!(!self.cfg.bool("debug_asok_assert_abort"), "a command at the admin socket asked for it");
         }
         // `pg ID` has several forms, and one of them must match.
-        let mut forms = commands().filter(|c| c.is_named(prefix)).map(|c| c.check(&args)).peekable();
+        let mut forms = commands().filter(|c| c.is_named(prefix)).map(|c| c.check(args)).peekable();
         if forms.peek().is_none() {
             return Err((EINVAL, format!("unknown command prefix {prefix}")));
         }
@@ -277,9 +281,9 @@ impl Osd {
         }
         let format = Format::parse(args.format()).unwrap_or(Format::JsonPretty);
         let (status, tree) = if option_commands::contains(prefix) {
-            self.option_command(cx, prefix, &args)?
+            self.option_command(cx, prefix, args)?
         } else {
-            match self.answer(cx, prefix, &args)? {
+            match self.answer(cx, prefix, args)? {
                 Reply::Text(data) => return Ok(Rendered::Now { status: String::new(), data }),
                 Reply::Status(status) => return Ok(Rendered::Now { status, data: String::new() }),
                 Reply::Bench(bench) => return Ok(Rendered::AfterBench(bench)),

@@ -102,7 +102,8 @@ fn parse_row(line: &'static str) -> (&'static str, OptionDef) {
         runtime: f[7] == "1",
         services: list(f[8]),
         flags: list(f[9]),
-        allowed: list(f[10]),
+        // The empty text may be one of them.
+        allowed: f[10].split_terminator(',').collect(),
         see_also: list(f[11]),
         tags: list(f[12]),
     };
@@ -204,7 +205,7 @@ impl OptionDef {
         let (name, given) = (self.name, value);
         let bad = |wanted: &str| SetError::BadValue { name: name.into(), value: given.into(), wanted: wanted.into() };
         if !self.allowed.is_empty() && !self.allowed.contains(&value) {
-            return Err(bad(&format!("one of {}", self.allowed.join(", "))));
+            return Err(bad(&format!("one of {}", self.allowed.join(", ").trim_start_matches(", "))));
         }
         let canonical = match self.kind {
             OptionKind::Str if self.is_debug_level() => value::debug_level(value).map_err(|out_of_range| {

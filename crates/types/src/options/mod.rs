@@ -84,4 +84,13 @@ mod tests {
         assert_eq!(c.set("osd_max_object_size", "1G", Source::Mon), Ok(()));
         assert_eq!(c.u64("osd_max_object_size"), 1 << 30);
     }
+
+    #[test]
+    fn the_empty_text_is_valid_where_ceph_lists_it() {
+        let mut c = Config::daemon();
+        assert_eq!(c.set("bluestore_compression_algorithm", "", Source::Mon), Ok(()));
+        assert!(c.set("bluestore_compression_mode", "", Source::Mon).is_err());
+        let e = c.set("bluestore_compression_algorithm", "zip", Source::Mon).unwrap_err();
+        assert!(e.to_string().ends_with("is not one of snappy, zlib, zstd, lz4"), "{e}");
+    }
 }
