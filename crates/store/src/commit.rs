@@ -22,6 +22,7 @@ use crate::discard;
 use crate::kv::Table;
 use crate::onode::BLOCK;
 use crate::overlay::Overlay;
+use crate::pace::Pace;
 use crate::record::{Piece, Record};
 use crate::state::Shared;
 use crate::wal::{LogFile, Wal};
@@ -93,6 +94,7 @@ pub struct Committer {
     progressed: Condvar,
     /// Counts these signals, so that none is missed between checking a condition and waiting.
     progress_count: Mutex<u64>,
+    pace: Mutex<Pace>,
     /// Without threads: what was committed to make room, and is reported by the next [`Self::step`].
     unreported: Mutex<Vec<u64>>,
 }
@@ -163,6 +165,7 @@ impl Committer {
             deferred_buf: Mutex::default(),
             progressed: Condvar::new(),
             progress_count: Mutex::new(0),
+            pace: Mutex::default(),
             unreported: Mutex::default(),
         }
     }
@@ -564,11 +567,7 @@ impl Committer {
 
     /// Delays commits as the log fills up, so that they rarely have to stop; waits while it is full.
     fn wait_for_space(&self, batch: &[Queued]) -> Result<(), String> {
-        let used = locked(&self.wal).used();
-        let half = self.shared.wal_ring / 2;
-        if used > half {
-            std::thread::sleep(Duration::from_micros(2000 * (used - half) / half));
-        }
+        self.keep_pace(batch);
         loop {
             let seen = self.progress_count();
             if let Some(why) = self.shared.failed.get() {
@@ -588,6 +587,18 @@ impl Committer {
                 return Err(self.fail("the log is full", "nothing in it can be checkpointed"));
             }
             self.wait_for_progress(seen);
+        }
+    }
+
+    fn keep_pace(&self, batch: &[Queued]) {
+        let (used, ring) = (locked(&self.wal).used(), self.shared.wal_ring);
+        if used <= ring / 2 {
+            return;
+        }
+        let seen = self.progress_count();
+        if self.can_checkpoint() {
+            let delay = locked(&self.pace).delay(Instant::now(), body_len(batch) as u64, used, ring);
+            self.wait_for_progress_within(seen, delay);
         }
     }
 
@@ -612,6 +623,7 @@ impl Committer {
             let seen = self.progress_count();
             self.shared.devices.volume.count_sharers();
             self.shared.devices.volume.refill();
+            self.shared.measure_omaps();
             let now = Instant::now();
             if now >= next_check {
                 self.shared.check_for_snapshots();
@@ -621,7 +633,10 @@ impl Committer {
             if let Layout::Raw(segments) = &self.shared.devices.layout {
                 segments.check_sizes().map_err(|e| self.fail("a device cannot be used", e))?;
             }
-            if self.checkpoint()? {
+            if self.can_checkpoint() {
+                locked(&self.pace).checkpoint_begins(Instant::now());
+                self.checkpoint()?;
+                locked(&self.pace).checkpoint_ends(Instant::now());
                 continue;
             }
             if self.ended() || self.failed() {

@@ -115,6 +115,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn may_have_rows(&self, table: Table) -> Result<bool, KvError> {
         Ok(self.range(table, &[], &[0xff; 16], Wait::Yes)?.next().transpose()?.is_some())
     }
+    /// About how much space a table takes, with the rows that merges have yet to drop; 0 if unknown. May wait for the disk.
+    fn table_bytes(&self, _table: Table) -> Result<u64, KvError> {
+        Ok(0)
+    }
     /// Applies all changes and the mark atomically and durably.
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError>;
     /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. `gain_min`:

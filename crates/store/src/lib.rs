@@ -45,6 +45,7 @@ mod longest_runs;
 mod onode;
 mod overlay;
 mod owners;
+mod pace;
 mod pack;
 mod patch;
 mod precompressed;

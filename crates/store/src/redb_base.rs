@@ -49,6 +49,11 @@ fn db(e: impl Into<redb::Error>) -> KvError {
     }
 }
 
+fn has_no_header(device: &dyn BlockDevice) -> bool {
+    let mut start = [0; 4];
+    !device.is_empty() && device.read_at(0, &mut start).is_ok() && start != *b"redb"
+}
+
 type ReadTable = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 pub struct RedbBase {
@@ -78,9 +83,13 @@ impl RedbBase {
     }
 
     pub fn open(device: Arc<dyn BlockDevice>, cache_bytes: usize) -> Result<Self, KvError> {
-        let backend = Backend { device, sums: Mutex::default() };
+        let backend = Backend { device: device.clone(), sums: Mutex::default() };
         let made = || Database::builder().set_cache_size(cache_bytes).create_with_backend(backend).map_err(db);
-        let db = without_panic(made)??;
+        let db = without_panic(made)?.map_err(|e| match has_no_header(&*device) {
+            // It may as well have been a tree.
+            true => KvError::Damaged(" (its header is destroyed)".to_owned()),
+            false => e,
+        })?;
         let base = Self { view: RwLock::new(None), db };
         // A new store has no tables yet, an older one lacks some.
         if base.refresh().is_err() {

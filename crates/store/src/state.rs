@@ -202,6 +202,8 @@ pub struct Shared {
     pub hole_puncher: HolePuncher,
     /// Bytes of free blocks that a snapshot or a copy shares; see [`crate::cow`].
     pub free_in_snapshots: AtomicU64,
+    /// As of the last [`Self::measure_omaps`].
+    omap_bytes: AtomicU64,
     /// Counts large writes, for [`Self::choose_cached`].
     large_writes: AtomicU32,
     /// As last set by [`Self::set_cache_bytes`], or 0.
@@ -228,6 +230,7 @@ impl Shared {
             compaction: Compaction::default(),
             hole_puncher: HolePuncher::default(),
             free_in_snapshots: AtomicU64::new(0),
+            omap_bytes: AtomicU64::new(0),
             large_writes: AtomicU32::new(0),
             cache_bytes: AtomicUsize::new(0),
         }
@@ -352,15 +355,25 @@ impl Shared {
             // Deletions go on, and make room.
             available = 0;
         }
+        let omap_allocated = self.omap_bytes.load(Ordering::Relaxed).min(internal_metadata + db.used);
         Statfs {
             total: total + db.size,
             available,
             allocated,
             stored: data.stored,
-            internal_metadata: internal_metadata + db.used,
-            omap_allocated: 0,
+            internal_metadata: internal_metadata + db.used - omap_allocated,
+            omap_allocated,
             compressed: data.compressed,
             waits_for_space,
+        }
+    }
+
+    /// Finds out for [`Self::statfs`], which must not wait for the disk, how much of the metadata is omaps.
+    pub fn measure_omaps(&self) {
+        let base = self.read_state().layers.base.clone();
+        // Damage is reported by whoever needs the rows.
+        if let Ok(bytes) = base.table_bytes(crate::kv::Table::Omap) {
+            self.omap_bytes.store(bytes, Ordering::Relaxed);
         }
     }
 

@@ -246,7 +246,7 @@ impl Mon {
     pub(crate) fn watch_health(&mut self, cx: &mut Cx) {
         let disk = cx.store.statfs();
         self.health.disk_avail_percent = (disk.available * 100).checked_div(disk.total).map(|p| p as u8);
-        self.health.disk_used = disk.allocated + disk.internal_metadata;
+        self.health.disk_used = disk.allocated + disk.internal_metadata + disk.omap_allocated;
         if self.awaits_statistics(cx.now) {
             // What the manager checks would seem to be cleared.
             return;

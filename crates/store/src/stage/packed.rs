@@ -133,10 +133,10 @@ impl Stage<'_> {
                 _ => None,
             };
             let rest: Vec<(u64, u64)> = chunk.blocks_in(&extent).filter_map(place).collect();
-            let rest_max = extent.stored_blocks() / if self.is_shared(&extent)? { 2 } else { 1 };
+            let (blocks, stored) = (rest.len() as u64, extent.stored_blocks());
+            let is_small = blocks <= stored / 2 || blocks <= stored && !self.is_shared(&extent)?;
             // Nobody has counted these blocks when the write was admitted, and a snapshot may keep the extent.
-            let spare = || self.shared.spare_blocks_for_optional(self.state);
-            if (1..=rest_max).contains(&(rest.len() as u64)) && rest.len() as u64 <= spare() {
+            if blocks > 0 && is_small && blocks <= self.shared.spare_blocks_for_optional(self.state) {
                 self.unpack_rest(onode, &extent, &rest)?;
             }
         }

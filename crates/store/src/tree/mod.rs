@@ -328,6 +328,12 @@ impl KvBase for TreeBase {
         any().inspect_err(|e| self.note_damage(e))
     }
 
+    fn table_bytes(&self, table: Table) -> Result<u64, KvError> {
+        let (from, to, version) = ([table as u8], [table as u8 + 1], self.visible().version.clone());
+        let of_run = |run: &Run| Ok(run.bytes_before(&self.storage, &to)? - run.bytes_before(&self.storage, &from)?);
+        version.runs.iter().map(of_run).sum()
+    }
+
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
         if self.is_damaged.load(Ordering::Relaxed) {
             return Err(damaged("a part of it could not be read"));

@@ -304,6 +304,11 @@ impl Segment {
         self.replace_index(None);
     }
 
+    /// The bytes of the blocks before the one that would have the key.
+    pub fn bytes_before(self: &Arc<Self>, storage: &Storage, key: &[u8]) -> Result<u32, KvError> {
+        self.with_index(storage, Wait::Yes, |index| index.block(index.block_with(key)).map_or(0, |b| b.place.start))
+    }
+
     /// Whether it may have the key, or rows of the object or omap number.
     pub fn may_contain(self: &Arc<Self>, storage: &Storage, probe: &Probe, wait: Wait) -> Result<bool, KvError> {
         self.with_index(storage, wait, |index| index.filter.may_contain(probe))

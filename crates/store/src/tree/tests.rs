@@ -439,3 +439,33 @@ fn indexes_stay_within_their_limit() {
     let bytes = base.storage.limit_indexes(usize::MAX);
     assert!(segments > 30 && (INDEX_BYTES_MIN / 2..=INDEX_BYTES_MIN).contains(&bytes), "{segments}, {bytes}");
 }
+
+#[test]
+fn the_size_of_each_table_is_known() {
+    let (mut rng, disk) = (Rng(1), SimDisk::new());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    for number in 0..20_u64 {
+        let mut overlay = Overlay::default();
+        for (table, rows) in [(Table::Object, 100), (Table::Omap, 200), (Table::Attribute, 50)] {
+            for row in 0..rows {
+                let value: Vec<u8> = (0..500).map(|_| rng.below(256) as u8).collect();
+                overlay.set(table, &(number * 1000 + row).to_be_bytes(), Some(&value));
+            }
+        }
+        base.apply(&overlay, Mark::first()).unwrap();
+    }
+    base.refresh().unwrap();
+    let megabytes = |table| base.table_bytes(table).unwrap() as f64 / 1e6;
+    for (table, expected) in [(Table::Object, 1.0), (Table::Chunk, 0.0), (Table::Omap, 2.0), (Table::Attribute, 0.5)] {
+        assert!((expected..=1.1 * expected + 0.01).contains(&megabytes(table)), "{table:?}: {}", megabytes(table));
+    }
+}
+
+#[test]
+fn a_tree_without_headers_is_called_damaged() {
+    let disk = SimDisk::new();
+    TreeBase::open(disk.kv.clone(), 10_000).unwrap().apply(&Overlay::default(), Mark::first()).unwrap();
+    disk.kv.write_at(0, &[0; 2 * SLOT as usize]).unwrap();
+    let e = crate::kv::open_verified(disk.kv.clone(), 10_000).unwrap_err();
+    assert!(e.to_string().contains("is damaged (its header is destroyed)"), "{e}");
+}

@@ -69,6 +69,13 @@ impl Run {
         self.slices.iter().map(|s| u64::from(s.segment.described.bytes)).sum()
     }
 
+    /// Bytes of its rows before a key, to within a block.
+    pub fn bytes_before(&self, storage: &Storage, key: &[u8]) -> Result<u64, KvError> {
+        let (before, rest) = self.slices.split_at(self.slice_from(key));
+        let within = rest.first().map_or(Ok(0), |slice| slice.segment.bytes_before(storage, key))?;
+        Ok(before.iter().map(|s| s.segment.described.bytes).chain([within]).map(u64::from).sum())
+    }
+
     /// How many rows it has, and how many of them say that there is none any more.
     fn counts(&self) -> (u64, u64) {
         let counts = self.slices.iter().map(|s| s.segment.described.counts);
