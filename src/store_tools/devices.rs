@@ -78,6 +78,10 @@ pub fn wipe(device: &Path, yes: bool) -> Result<i32> {
         bail!("{} is a file of a store in a folder, not a disk; nothing was changed", device.display());
     }
     if contents == Contents::Nothing {
+        if yes {
+            // The kernel may still know partitions.
+            store::wipe(device)?;
+        }
         cli::say!("{} holds nothing", device.display());
     } else if yes {
         store::wipe(device)?;

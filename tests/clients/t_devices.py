@@ -157,6 +157,10 @@ def old_partitions_and_second_names_of_a_disk_do_not_overlap_a_new_store(t):
             subprocess.run(['mkswap', '-q', '-f', disk], check=True)
             c.store('wipe', disk, '--yes')
             assert not os.path.exists(partition)
+            # The same for a disk that holds nothing.
+            c.run('addpart', disk, 1, 4096, 4096)
+            c.store('wipe', disk, '--yes')
+            assert not os.path.exists(partition)
         finally:
             c.run('delpart', disk, 1, rc=None)
         disks.loops.append(c.run('losetup', '--find', '--show', disks.file('disk')).text.strip())

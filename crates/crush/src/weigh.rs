@@ -75,6 +75,25 @@ impl CrushMap {
         self.rebuild_shadows()
     }
 
+    /// Checks a changed map. What was too heavy `before` may stay so, or that map could not be corrected step by step.
+    ///
+    /// # Errors
+    /// If an item has become so heavy that it would get all the data of its bucket.
+    pub fn check_weights(&self, before: &Self) -> Result<()> {
+        match self.too_heavy().all(|item| before.too_heavy().any(|old| old == item)) {
+            true => Ok(()),
+            false => Err(CrushError::TooHeavy),
+        }
+    }
+
+    /// The items whose weight clients read as negative, and which so win every draw against others.
+    fn too_heavy(&self) -> impl Iterator<Item = i32> {
+        self.buckets().filter(|b| b.alg() == BucketAlg::Straw2 && !self.is_shadow(b.id)).flat_map(|b| {
+            let is_too_heavy = move |weight: u32| u64::from(weight) > WEIGHT_MAX && weight < b.weight;
+            (0..b.items.len()).filter(move |pos| is_too_heavy(b.item_weight(*pos))).map(|pos| b.items[pos])
+        })
+    }
+
     pub(crate) fn adjust_weight_in_loc(&mut self, item: i32, weight: u32, loc: &Location) -> Result<bool> {
         let mut held = false;
         for name in loc.values() {
@@ -113,10 +132,6 @@ impl CrushMap {
         let version = self.tunables.straw_calc_version;
         let bucket = self.bucket_mut(bucket).ok_or(CrushError::NoSuchId(bucket))?;
         if let Some(pos) = bucket.position_of(item) {
-            // Clients read a larger weight as negative, and that item would get all the data. An imported one may shrink.
-            if u64::from(weight) > WEIGHT_MAX && weight > bucket.item_weight(pos) {
-                return Err(CrushError::TooHeavy);
-            }
             bucket.set_item_weight(pos, weight, version)?;
         }
         Ok(bucket.weight)

@@ -86,7 +86,8 @@ impl Roots {
         }
         for group in &mut roots.groups {
             group.pg_left = (group.osds.len() as u64).saturating_mul(pgs_per_osd).cast_signed();
-            group.capacity = group.osds.iter().filter_map(|osd| Some(pgs.osds.get(osd)?.statfs.total)).sum();
+            group.capacity =
+                pgs.capacities(map).filter(|(osd, _)| group.osds.contains(osd)).map(|(_, space)| space.total).sum();
         }
         roots
     }
@@ -131,7 +132,8 @@ fn targets(pool: &PgPool) -> (f64, u64) {
 
 /// All pools whose OSDs have reported their size, in the order in which they get their shares.
 pub fn status(pgs: &PgMap, map: &OsdMap, pgs_per_osd: u64) -> Vec<PoolStatus> {
-    let sums = pgs.pools(map);
+    // The copies on an OSD that is down count as degraded, so with its space the pool would seem to have grown.
+    let sums = pgs.pools_on(map, |osd| map.is_up(osd));
     let mut roots = Roots::new(pgs, map, pgs_per_osd);
     let mut small = vec![];
     let mut bulk = vec![];
@@ -382,7 +384,9 @@ mod tests {
         let copies = i64::from(map.pools[&pool].size);
         let space =
             types::StoreStatfs { data_stored: 5000 * copies, omap_allocated: 700 * copies, ..Default::default() };
-        pgs.pool_space.insert((pool, 0), space);
+        pgs.pool_space.insert((pool, 0), space.clone());
+        // This OSD is not up.
+        pgs.pool_space.insert((pool, map.max_osd()), space);
         let ours: Value = serde_json::from_str(&status(&pgs, &map, 100)[0].dump().to_json()).unwrap();
         assert_eq!(ours["logical_used"].as_f64(), Some(5700.0));
     }

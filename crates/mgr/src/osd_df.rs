@@ -100,7 +100,7 @@ impl<'a> OsdDf<'a> {
         let stray: Vec<Row> = stray.into_iter().filter(wanted).map(row).collect();
         let mut total = StoreStatfs::default();
         let mut seen = SortedSet::new();
-        for row in rows.iter().chain(&stray).filter(|r| r.item.id >= 0) {
+        for row in rows.iter().chain(&stray).filter(|r| r.item.id >= 0 && map.is_in(r.item.id)) {
             if seen.insert(row.item.id) {
                 total += &usage(row.item.id);
             }

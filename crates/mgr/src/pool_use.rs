@@ -107,8 +107,7 @@ fn rule_avail(pgs: &PgMap, map: &OsdMap, p: &PgPool) -> u64 {
     let all: f64 = weights.values().sum();
     let full = f64::from(map.full_ratio);
     let avail = |(osd, weight): (&OsdId, &f64)| {
-        // An OSD that was out has no size until its next report.
-        let statfs = &pgs.osds.get(osd).filter(|stat| stat.statfs.total > 0)?.statfs;
+        let statfs = &pgs.osds.get(osd)?.statfs;
         let unusable = statfs.total as f64 * (1.0 - full);
         (*weight > 0.0).then(|| (statfs.available as f64 - unusable).max(0.0) * all / weight)
     };

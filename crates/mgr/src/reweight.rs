@@ -67,9 +67,8 @@ fn by_pgs(pgs: &PgMap, map: &OsdMap, request: &Request) -> Result<Load, (i32, St
     Ok(Load { average: copies as f64 / total, by_osd })
 }
 
-fn by_bytes(pgs: &PgMap, least: u64) -> Result<Load, (i32, String)> {
-    let mut sum = types::StoreStatfs::default();
-    pgs.osds.values().for_each(|s| sum += &s.statfs);
+fn by_bytes(pgs: &PgMap, map: &OsdMap, least: u64) -> Result<Load, (i32, String)> {
+    let sum = pgs.capacity(map);
     let osds = pgs.osds.len().max(1) as u64;
     let refuse = |bytes: u64, what: &str| {
         let text = format!("Refusing to reweight: we only have {} {what} across all osds!\n", bytes >> 10);
@@ -77,8 +76,8 @@ fn by_bytes(pgs: &PgMap, least: u64) -> Result<Load, (i32, String)> {
     };
     refuse(sum.total, "kb")?;
     refuse(sum.used_raw(), "kb used")?;
-    let by_osd = pgs.osds.iter().filter(|(_, s)| s.statfs.total > 0);
-    let by_osd = by_osd.map(|(osd, s)| (*osd, s.statfs.used_raw_ratio())).collect();
+    let by_osd = pgs.capacities(map).filter(|(_, space)| space.total > 0);
+    let by_osd = by_osd.map(|(osd, space)| (osd, space.used_raw_ratio())).collect();
     Ok(Load { average: sum.used_raw_ratio(), by_osd })
 }
 
@@ -92,7 +91,8 @@ impl Plan {
                         OSDs which are twice as utilized as the average OSD.\n";
             return Err((EINVAL, text.to_owned()));
         }
-        let mut load = if request.by_pg { by_pgs(pgs, map, request)? } else { by_bytes(pgs, request.least.bytes)? };
+        let mut load =
+            if request.by_pg { by_pgs(pgs, map, request)? } else { by_bytes(pgs, map, request.least.bytes)? };
         let average = load.average;
         let overload = average * request.overload_percent as f64 / 100.0;
         load.by_osd.sort_by(|a, b| (b.1 - average).abs().total_cmp(&(a.1 - average).abs()));

@@ -21,7 +21,6 @@ pub struct PgMap {
     pub version: u64,
     pub stamp: UTime,
     pub pgs: Pgs,
-    /// As in Ceph, an OSD that is out has no size, so that it does not count as capacity.
     pub osds: SortedMap<OsdId, OsdStat>,
     /// The space that each pool uses on each OSD.
     pub pool_space: BTreeMap<(PoolId, OsdId), StoreStatfs>,
@@ -64,8 +63,7 @@ impl PgMap {
         self.version += 1;
         self.stamp = now.wall;
         if map.exists(from) {
-            let statfs = if map.is_in(from) { m.osd_stat.statfs.clone() } else { StoreStatfs::default() };
-            self.osds.insert(from, OsdStat { statfs, ..m.osd_stat.clone() });
+            self.osds.insert(from, m.osd_stat.clone());
             self.pool_space.retain(|(_, osd), _| *osd != from);
             self.pool_space.extend(m.pool_stat.iter().map(|(pool, space)| ((*pool, from), space.clone())));
         }
@@ -90,9 +88,6 @@ impl PgMap {
         self.note_merges(map);
         self.pgs.retain(|id| map.pg_exists(*id));
         self.osds.retain(|osd, _| map.exists(*osd));
-        for (_, stat) in self.osds.iter_mut().filter(|(osd, _)| !map.is_in(**osd)) {
-            stat.statfs = StoreStatfs::default();
-        }
         // Unlike in Ceph, a dead OSD's copies do not count beside those that replace them.
         self.pool_space.retain(|(pool, osd), _| (map.is_up(*osd) || map.is_in(*osd)) && map.pools.contains_key(pool));
         for (pool, info) in &map.pools {
@@ -127,13 +122,30 @@ impl PgMap {
         }
     }
 
+    /// The space of each OSD that counts as the cluster's: as in Ceph, one that is out does not.
+    pub fn capacities<'a>(&'a self, map: &'a OsdMap) -> impl Iterator<Item = (OsdId, &'a StoreStatfs)> {
+        self.osds.iter().filter(|(osd, _)| map.is_in(**osd)).map(|(osd, stat)| (*osd, &stat.statfs))
+    }
+
+    /// The sum of [`Self::capacities`].
+    pub fn capacity(&self, map: &OsdMap) -> StoreStatfs {
+        let mut sum = StoreStatfs::default();
+        self.capacities(map).for_each(|(_, space)| sum += space);
+        sum
+    }
+
     /// The sums of each pool, even if it has no PGs.
     pub fn pools(&self, map: &OsdMap) -> SortedMap<PoolId, PoolStat> {
+        self.pools_on(map, |_| true)
+    }
+
+    /// The same with the space on some OSDs only.
+    pub fn pools_on(&self, map: &OsdMap, counts: impl Fn(OsdId) -> bool) -> SortedMap<PoolId, PoolStat> {
         let mut sums = self.pgs.sums().pools.clone();
         for pool in map.pools.keys() {
             sums.entry(*pool).or_default();
         }
-        for ((pool, _), space) in &self.pool_space {
+        for ((pool, _), space) in self.pool_space.iter().filter(|((_, osd), _)| counts(*osd)) {
             if let Some(sum) = sums.get_mut(pool) {
                 sum.store_stats += space;
                 sum.num_store_stats += 1;
@@ -326,7 +338,7 @@ mod tests {
             if map.is_up(0) {
                 pgs.report(now, 0, &m, &map);
             }
-            assert_eq!((pgs.osds[&0].statfs.total, pgs.pools(&map)[&1].store_stats.allocated), expected);
+            assert_eq!((pgs.capacity(&map).total, pgs.pools(&map)[&1].store_stats.allocated), expected);
         }
     }
 

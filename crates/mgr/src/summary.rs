@@ -33,19 +33,20 @@ fn positive(n: i64) -> u64 {
 
 impl Summary {
     pub fn new(pgs: &PgMap, map: &OsdMap) -> Self {
-        let mut statfs = StoreStatfs::default();
         let mut classes: SortedMap<String, StoreStatfs> = SortedMap::new();
         for (osd, stat) in &pgs.osds {
-            statfs += &stat.statfs;
             let class = map.crush.item_class(*osd).unwrap_or_default().to_owned();
-            *classes.entry(class).or_default() += &stat.statfs;
+            let of_class = classes.entry(class).or_default();
+            if map.is_in(*osd) {
+                *of_class += &stat.statfs;
+            }
         }
         Self {
             states: pgs.pgs.sums().states.iter().map(|(state, count)| (*state, *count)).collect(),
             num_pgs: pgs.pgs.len() as u64,
             total: pgs.total().clone(),
             pools: pgs.pools(map),
-            statfs,
+            statfs: pgs.capacity(map),
             classes,
             num_osds: pgs.osds.len(),
             delta: pgs.delta(None),

@@ -53,7 +53,7 @@ impl OmapPage {
 /// The numbers of the blocks of an object that ranges touch, in order and each once.
 pub fn blocks_touched(ranges: &IntervalSet, size: u64) -> impl Iterator<Item = u64> {
     let mut next = 0;
-    ranges.iter().flat_map(move |(off, len)| {
+    ranges.iter().take_while(move |(off, _)| *off < size).flat_map(move |(off, len)| {
         let end = off.saturating_add(len).div_ceil(BLOCK).min(size.div_ceil(BLOCK));
         std::mem::replace(&mut next, end).max(off / BLOCK)..end
     })

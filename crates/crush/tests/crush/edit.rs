@@ -155,12 +155,15 @@ fn no_bucket_gets_a_weight_that_clients_would_read_as_negative() {
     for osd in [0, 2] {
         map.reweight_item(osd, weight(30_000.0)).unwrap();
     }
-    assert_eq!(map.clone().reweight_item(1, weight(3000.0)), Err(CrushError::TooHeavy));
-    assert_eq!(map.clone().insert_item(4, weight(3000.0), "osd.4", &loc(&[("host", "h0")])), Err(CrushError::TooHeavy));
+    assert_eq!(map.check_weights(&cluster()), Ok(()));
     let new_host = loc(&[("host", "h2"), ("root", "default")]);
     assert_eq!(map.clone().insert_item(4, weight(6000.0), "osd.4", &new_host), Err(CrushError::TooHeavy));
-    map.insert_item(4, weight(3000.0), "osd.4", &new_host).unwrap();
-    check(&map);
+    let mut heavy = map.clone();
+    heavy.reweight_item(1, weight(3000.0)).unwrap();
+    assert_eq!(heavy.check_weights(&map), Err(CrushError::TooHeavy));
+    assert_eq!(heavy.check_weights(&heavy), Ok(()), "it was too heavy before");
+    heavy.reweight_subtree(id(&map, "h1"), 0).unwrap();
+    assert_eq!(heavy.check_weights(&map), Ok(()), "nothing else can be drawn");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use sorted::SortedMap;
 use types::flags::{osd_state, pg_state};
 use types::stats::ObjectStatSum;
-use types::{OsdId, PoolId, StoreStatfs};
+use types::{OsdId, PoolId};
 
 use super::history::{SERIES, Sample};
 
@@ -161,8 +161,7 @@ fn tasks(s: &Snapshot, pgs: &Pgs, rates: Rates) -> Vec<Value> {
 /// Everything but the PGs and the report, which is JSON already.
 pub fn cluster(s: &Snapshot, report: &str) -> String {
     let (all, rates) = (Pgs::new(s), Rates::new(s.stats.delta(None).as_ref()));
-    let mut space = StoreStatfs::default();
-    s.stats.osds.values().for_each(|osd| space += &osd.statfs);
+    let space = s.stats.capacity(&s.osdmap);
     let mons: Vec<Value> = s.mons.iter().map(|m| json!({"name": m.name, "in_quorum": m.in_quorum})).collect();
     let mut text = json!({
         "time": s.now.wall.sec,

@@ -125,12 +125,7 @@ pub fn pools(text: &mut Text, s: &Snapshot) {
         ];
         text.sample(name, &labels, 1.0);
     }
-    let mut sum = types::StoreStatfs::default();
-    for stat in s.stats.osds.values() {
-        sum.total += stat.statfs.total;
-        sum.available += stat.statfs.available;
-        sum.allocated += stat.statfs.allocated;
-    }
+    let sum = s.stats.capacity(&s.osdmap);
     text.single("ceph_cluster_total_bytes", GAUGE, "DF total_bytes", sum.total as f64);
     text.single("ceph_cluster_total_used_bytes", GAUGE, "DF total_used_bytes", sum.used() as f64);
     text.single("ceph_cluster_total_used_raw_bytes", GAUGE, "DF total_used_raw_bytes", sum.used_raw() as f64);

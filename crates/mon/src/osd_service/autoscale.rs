@@ -38,6 +38,10 @@ impl Mon {
             return;
         }
         for p in self.autoscale_status().into_iter().filter(PoolStatus::would_adjust) {
+            // No OSD reports the space of such a PG.
+            if self.mgr.stats.pgs.iter().any(|(id, pg)| id.pool == p.id && pg.state & types::pg_state::STALE != 0) {
+                continue;
+            }
             let text =
                 format!("pg_autoscaler: changing pg_num of pool '{}' from {} to {}", p.name, p.pg_num, p.pg_num_final);
             match self.set_pg_num(p.id, p.pg_num_final.into()) {

@@ -221,7 +221,8 @@ impl Mon {
             let place = self.crush_location(metadata);
             let weight = self.initial_weight(osd, metadata);
             let name = format!("osd.{osd}");
-            if let Err(why) = crush.create_or_move_item(osd, (weight * 65536.0) as u32, &name, &place) {
+            let placed = crush.create_or_move_item(osd, (weight * 65536.0) as u32, &name, &place);
+            if let Err(why) = placed.and_then(|_| crush.check_weights(&before)) {
                 let advice = match why {
                     CrushError::TooHeavy => "",
                     CrushError::Weight => "; check osd_crush_initial_weight",

@@ -427,3 +427,11 @@ fn nodown_noup_and_noin_are_respected() {
     assert!(up(&mut c, 0));
     assert_eq!(field(&mut c, 0, "in"), 0);
 }
+
+#[test]
+fn no_command_makes_a_host_so_heavy_that_it_gets_all_the_data() {
+    let (mut c, _) = cluster(3, &[]);
+    c.ok(r#"{"prefix":"osd crush set","id":0,"weight":20000,"args":["host=large","root=default"]}"#);
+    let (r, status, _) = c.run(r#"{"prefix":"osd crush set","id":1,"weight":20000,"args":["host=large"]}"#);
+    assert!(r == -75 && status.contains("too heavy"), "{r}: {status}");
+}

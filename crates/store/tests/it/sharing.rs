@@ -216,6 +216,7 @@ fn shared_blocks_are_found_in_the_first_object_that_has_them() {
         };
         assert_eq!(found(&[(0, u64::MAX)]), [vec![], vec![(1, 1), (3, 2), (6, blocks - 5)], vec![(2, 1)]]);
         assert_eq!(found(&[(2 * BLOCK + 1, 1), (3 * BLOCK - 1, 2)]), [vec![], vec![(3, 1)], vec![(2, 1)]]);
+        assert_eq!(found(&[(blocks * BLOCK + 7, BLOCK)]), [[]; 3], "it is beyond the end");
         change(&store, TxOp::Truncate { coll: COLL, oid: object(1), size: blocks * BLOCK + 8 });
         assert_eq!(found(&[(blocks * BLOCK, 7)]), [vec![], vec![], vec![(blocks, 1)]]);
     }

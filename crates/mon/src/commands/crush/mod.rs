@@ -29,6 +29,7 @@ fn change<T>(c: &mut Cmd, act: impl FnOnce(&mut CrushMap) -> Result<T, CrushErro
     let before = crush.clone();
     let result = act(&mut crush)?;
     if crush != before {
+        crush.check_weights(&before)?;
         // If the map was invalid before, it can still be changed.
         if let Err(refused) = accepted(c, &crush)
             && accepted(c, &before).is_ok()

@@ -41,6 +41,7 @@ pub fn set_map(c: &mut Cmd) -> CmdResult {
     }
     accepted(c, &crush)?;
     check_places(c, &crush)?;
+    crush.check_weights(&base.crush)?;
     c.mon.map().set_crush(&crush);
     message((base.crush_version + 1).to_string())
 }
