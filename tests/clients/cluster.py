@@ -16,6 +16,9 @@ import time
 from ask import Asker
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+#: On a busy machine, librados 16 crashes in about one of ten pings of a monitor, real Ceph's too: it begins the handshake
+#: before it has set up its own side.
+PING_TRIES = 6
 #: Timers short enough that a lost OSD is noticed in a second and not in twenty.
 FAST = dict(
     osd_heartbeat_interval=1, osd_heartbeat_grace=6, osd_mon_heartbeat_interval=3, mon_osd_down_out_interval=15,
@@ -133,6 +136,15 @@ class Clients:
 
     def ceph(self, *args, **k):
         return self.run('ceph', *args, **k)
+
+    def ping(self, mon, **k):
+        """A monitor's answer to `ceph ping`."""
+        for _ in range(PING_TRIES):
+            done = self.ceph('ping', mon, rc=None, **k)
+            if done.rc != -signal.SIGSEGV:
+                break
+        assert done.rc == 0, done
+        return json.loads(done.text)
 
     def rados(self, *args, **k):
         return self.run('rados', *args, **k)

@@ -19,7 +19,7 @@ import sys
 import tempfile
 import threading
 
-from cluster import ROOT, Cluster, default_binary
+from cluster import PING_TRIES, ROOT, Cluster, default_binary
 
 SUITES = 'auth,rados_io,rados_ops,rados_aio,rados_snap,rados_watch,rados_cls,rados_cluster,model,cli,rbd'
 DRILLS = 'stop_one,stop_two,recover_by_log,recover_by_backfill,pg_down,device_classes'
@@ -57,8 +57,11 @@ def suite(lab, cluster, name, jobs, timeout, out):
         if (later and later.match(test)) or (have and have['outcome'] in (want['outcome'], 'skip')):
             continue
         print('%s %s: %s; once more' % (name, test, have['outcome'] if have else 'no result'), flush=True)
-        subprocess.run(base + ['--test', test], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=env, cwd=out)
-        got.update(outcomes(out, name))
+        for _ in range(PING_TRIES):
+            subprocess.run(base + ['--test', test], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=env, cwd=out)
+            got.update(outcomes(out, name))
+            if test != 'ping_monitor' or 'exit code -11' not in got.get(test, {}).get('message', ''):
+                break
     same, lines = 0, []
     for test, want in wanted.items():
         if later and later.match(test):

@@ -94,10 +94,8 @@ def a_quota_is_enforced(t):
 
 @test
 def monitors_answer_a_ping(t):
-    import rados
-    r = rados.Rados(conffile=t.clients.conf)
     name = t.clients.json('mon', 'dump')['mons'][0]['name']
-    answer = json.loads(r.ping_monitor(name))
+    answer = t.clients.ping('mon.' + name)
     assert 'health' in answer and 'mon_status' in answer, answer
 
 

@@ -58,11 +58,11 @@ def another_manager_serves_when_the_leader_is_frozen(t):
 def a_monitor_without_a_quorum_answers_who_asks_it(t):
     with Cluster(t.binary, ['--mons', '3', '--osds', '1']) as c:
         wait_quorum(c, 3)
-        pong = json.loads(c.ceph('ping', 'mon.a').text)
+        pong = c.ping('mon.a')
         assert pong['mon_status']['state'] in ('leader', 'peon') and 'health' in pong, pong
         c.kill_all(only=['mon.b', 'mon.c'])
         time.sleep(3)
-        pong = json.loads(c.ceph('ping', 'mon.a', timeout=15).text)
+        pong = c.ping('mon.a', timeout=15)
         assert pong['mon_status']['state'] == 'electing' and pong['mon_status']['quorum'] == [], pong
         c.start('mon.b')
         wait_quorum(c, 2)
