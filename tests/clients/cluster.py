@@ -16,9 +16,8 @@ import time
 from ask import Asker
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-#: On a busy machine, librados 16 crashes in about one of ten pings of a monitor, real Ceph's too: it begins the handshake
-#: before it has set up its own side.
-PING_TRIES = 6
+#: librados 16 often crashes during the handshake when it pings a monitor, also one of real Ceph.
+PING_TRIES = 10
 #: Timers short enough that a lost OSD is noticed in a second and not in twenty.
 FAST = dict(
     osd_heartbeat_interval=1, osd_heartbeat_grace=6, osd_mon_heartbeat_interval=3, mon_osd_down_out_interval=15,

@@ -295,8 +295,7 @@ impl Replica {
     /// The primary shares the history (Ceph: `proc_primary_info`).
     fn history_shared(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: &MOSDPGInfo2) {
         pg.update_history(env, &m.info.history);
-        // If we took over before the next write, errors that have been repaired would be back, and what the last
-        // scrub has found forgotten.
+        // If we took over before the next write, repaired errors would be back, and the last scrub's findings lost.
         let (ours, theirs) = (&mut pg.info.stats.stats.sum, &m.info.stats.stats.sum);
         if ours.num_scrub_errors != theirs.num_scrub_errors {
             ours.num_scrub_errors = theirs.num_scrub_errors;

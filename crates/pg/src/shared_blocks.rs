@@ -20,7 +20,7 @@ use crate::old_copy::changed_ranges;
 const RELATIVES_MAX: usize = 32;
 /// The oldest clones are searched as well, since images are often rolled back to one of their first snapshots.
 const OLDEST_MAX: usize = 4;
-/// Distant clones are not searched for what can be one part in so many of an object at most.
+/// Distant clones are not searched if that could save at most `1 / MISSED_PART` of an object.
 const MISSED_PART: u64 = 32;
 
 /// The members that may have blocks of an object, among those that the receiver `has`.
@@ -52,13 +52,16 @@ fn nearest_and_oldest(mut older: impl DoubleEndedIterator<Item = HObject>) -> Ve
 fn may_be_rolled_back(set: &SnapSet, index: usize) -> bool {
     let overlap = |i: usize| set.clone_overlap.get(&set.clones[i]);
     let Some((own, before)) = overlap(index).zip(index.checked_sub(1).and_then(overlap)) else { return false };
+    if own.is_subset_of(before) {
+        return true;
+    }
     let older = &set.clones[..index];
     let searched = older.iter().rev().take(RELATIVES_MAX).chain(older.iter().take(OLDEST_MAX));
     let size = searched.filter_map(|clone| set.clone_size.get(clone).copied()).max().unwrap_or(0);
     let mut changed_twice = IntervalSet::from_iter([(0, size)]);
     changed_twice.subtract(own);
     changed_twice.subtract(before);
-    own.is_subset_of(before) || changed_twice.size() > size / MISSED_PART
+    changed_twice.size() > size / MISSED_PART
 }
 
 /// Makes members of the family the only sources of their ranges, and drops the sources that provide nothing.
