@@ -117,7 +117,18 @@ impl IntervalSet {
     }
 
     pub fn subtract(&mut self, other: &Self) {
-        other.iter().for_each(|(s, l)| self.erase(s, l));
+        /// Erasing needs no new list, but may move all intervals each time.
+        const ERASED_MAX: usize = 16;
+        match other.num_intervals() <= ERASED_MAX {
+            true => other.iter().for_each(|(s, l)| self.erase(s, l)),
+            false => self.intersection_of(&other.complement()),
+        }
+    }
+
+    fn complement(&self) -> Self {
+        let starts = std::iter::once(0).chain(self.iter().map(|(s, l)| s + l));
+        let ends = self.iter().map(|(s, _)| s).chain([u64::MAX]);
+        Self(starts.zip(ends).filter(|(start, end)| start < end).map(|(start, end)| (start, end - start)).collect())
     }
 
     pub fn intersection_of(&mut self, other: &Self) {
@@ -207,6 +218,19 @@ impl Decode for IntervalSet {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn subtracting_many_intervals_is_the_same_as_erasing_each() {
+        let every = |step: u64, len, from| (0..40).map(|n| (from + n * step, len)).collect::<IntervalSet>();
+        let to_the_end = every(9, 2, 0).iter().chain([(400, u64::MAX - 400)]).collect();
+        let sets = [every(7, 3, 0), every(5, 4, 11), every(20, 1, 3), to_the_end, every(1, 1, 50), IntervalSet::new()];
+        for (set, other) in sets.iter().flat_map(|set| sets.iter().map(move |other| (set, other))) {
+            let (mut subtracted, mut erased) = (set.clone(), set.clone());
+            subtracted.subtract(other);
+            other.iter().for_each(|(start, len)| erased.erase(start, len));
+            assert_eq!(subtracted, erased);
+        }
+    }
 
     fn set(items: &[(u64, u64)]) -> IntervalSet {
         items.iter().copied().collect()
