@@ -618,12 +618,14 @@ impl Committer {
 
     /// Runs the checkpoint thread until the commit thread, which may be waiting for it, has ended, or the store fails.
     pub fn checkpoint_loop(&self) -> Result<(), String> {
-        let mut next_check = Instant::now();
+        let (mut next_check, mut has_changed) = (Instant::now(), true);
         loop {
             let seen = self.progress_count();
             self.shared.devices.volume.count_sharers();
             self.shared.devices.volume.refill();
-            self.shared.measure_omaps();
+            if std::mem::replace(&mut has_changed, true) {
+                self.shared.measure_omaps();
+            }
             let now = Instant::now();
             if now >= next_check {
                 self.shared.check_for_snapshots();
@@ -645,6 +647,7 @@ impl Committer {
             if self.tidy()? {
                 continue;
             }
+            has_changed = false;
             let next_txn = self.next_txn();
             self.wait_for_progress(seen);
             if self.progress_count() == seen {

@@ -42,7 +42,7 @@ use denc::{DecodeError, Decoder, Encoder};
 
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
-use self::dropped::Dropped;
+use self::dropped::{Dropped, Limit};
 use self::merge::Merge;
 use self::segment::{Builder, Reading, SEGMENT_BYTES, Segment, tree_key};
 use self::storage::Storage;
@@ -68,6 +68,8 @@ const NOTE: &[u8; 16] = b"found damage in ";
 const MERGED_PER_BYTE: usize = 2;
 /// The same for a group with the oldest run, which is merged to free space.
 const MERGED_PER_BYTE_OLDEST: usize = 4;
+/// A checkpoint may always deal with removed rows of this size. More can wait for [`Writer::tidy`], which holds up no writes.
+const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
 /// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
 const UNSYNCED_MAX: usize = 4 << 20;
 /// The device is cut when more than this is free at its end, and more than a quarter of it.
@@ -214,6 +216,7 @@ impl TreeBase {
             manifest,
             retired,
             free,
+            unmerged: 0,
             tidying: None,
             is_merge_requested: false,
         };
@@ -455,6 +458,8 @@ struct Writer {
     retired: Vec<Arc<Segment>>,
     /// Other space that it does not need.
     free: Vec<Blob>,
+    /// Bytes of removed rows for which the merges have not yet been continued.
+    unmerged: usize,
     /// While it gives back space: what a merge must free to be worth it.
     tidying: Option<u64>,
     /// All runs are to be merged as soon as no other merge is in progress.
@@ -502,18 +507,22 @@ impl Writer {
         let added = self.run_of(changes, &mut next.dropped)?;
         // What is removed counts with its size, or a device that was full of metadata would stay full when all of it was
         // removed: only merges give the space back, and nothing would continue them.
-        let bytes = (added.bytes() + next.removed_by(&added)) as usize;
-        if added.bytes() > 0 {
+        self.unmerged += next.removed_by(&added) as usize;
+        let bytes = added.bytes() as usize;
+        if bytes > 0 {
             next.runs.insert(0, added);
         }
         next.start_merges();
-        self.merge(&mut next, bytes)?;
+        let removed = self.unmerged.min(bytes.max(REMOVED_AT_ONCE));
+        self.merge(&mut next, bytes + removed)?;
+        self.unmerged = if next.is_merging() { self.unmerged - removed } else { 0 };
         next.usage.add(changes);
         self.limit_usage_changes(&mut next)?;
         self.commit(next)
     }
 
-    /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows.
+    /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows, or
+    /// if these are so many that merging all runs is worth it.
     fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<Run, KvError> {
         let mut run = RunBuilder::default();
         let (storage, before) = (self.storage.clone(), self.durable.clone());
@@ -524,7 +533,8 @@ impl Writer {
         for table in Table::ALL {
             let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, changes.drops(table));
             if table == Table::Omap {
-                dropped.limit_to(self.room_to_merge() / 2);
+                let rows = (before.gain_worth_a_merge() as usize).max(REMOVED_AT_ONCE);
+                dropped.limit_to(Limit { marks: self.room_to_merge() / 2, rows });
             }
             let mut gone = dropped.next()?;
             for (row, value) in changes.sorted_rows(table) {

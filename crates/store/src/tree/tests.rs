@@ -245,13 +245,72 @@ fn space_at_the_end_goes_back_to_the_file_system() {
     assert!(disk.kv.len() > 40 << 20);
     for _ in 0..60 {
         let mut overlay = Overlay::default();
-        overlay.drop_numbered(Table::Omap, 9);
+        (0..40).for_each(|i| overlay.set(Table::Omap, &key(i), None));
         overlay.set(Table::Coll, &[1], Some(&[]));
         base.refresh().unwrap();
         base.apply(&overlay, Mark::first()).unwrap();
     }
     assert!(disk.kv.len() < 20 << 20, "{}", disk.kv.len());
     assert_eq!(base.get(Table::Omap, &key(3), Wait::Yes).unwrap(), None);
+}
+
+/// Two omaps of 2 MB each, with the numbers 1 and 2.
+fn two_omaps() -> (SimDisk, TreeBase, Model) {
+    let (disk, mut rng, mut model, mut overlay) = (SimDisk::new(), Rng(1), Model::new(), Overlay::default());
+    for (id, n) in [1_u64, 2].into_iter().flat_map(|id| (0..2000_u32).map(move |n| (id, n))) {
+        let key = [&id.to_be_bytes()[..], &n.to_be_bytes()].concat();
+        let value: Bytes = (0..1000).map(|_| rng.below(256) as u8).collect();
+        overlay.set(Table::Omap, &key, Some(&value));
+        model.insert((Table::Omap, key), value);
+    }
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    base.apply(&overlay, Mark::first()).unwrap();
+    (disk, base, model)
+}
+
+#[test]
+fn a_checkpoint_that_removes_much_leaves_the_merges_to_small_commits() {
+    for is_dropped in [true, false] {
+        let ((disk, base, mut model), mut overlay) = (two_omaps(), Overlay::default());
+        let removed: Vec<_> = model.extract_if(.., |(_, key), _| key.starts_with(&2_u64.to_be_bytes())).collect();
+        match is_dropped {
+            true => overlay.drop_numbered(Table::Omap, 2),
+            false => removed.iter().for_each(|((table, key), _)| overlay.set(*table, key, None)),
+        }
+        let mut written = disk.kv.bytes_written();
+        base.apply(&overlay, Mark::first()).unwrap();
+        loop {
+            let bytes = disk.kv.bytes_written() - written;
+            assert!(bytes < 500_000, "dropped: {is_dropped}; a commit of {bytes} bytes");
+            written += bytes;
+            base.refresh().unwrap();
+            if !base.tidy(None).unwrap() {
+                break;
+            }
+        }
+        let version = base.visible().version.clone();
+        assert!(version.bytes() < 2_200_000 && version.dropped.is_empty(), "dropped: {is_dropped}");
+        assert!(rows(&base) == model);
+    }
+}
+
+#[test]
+fn a_large_dropped_omap_stays_gone_after_a_crash_and_its_space_comes_back() {
+    for steps in [0, 1, 10, 60] {
+        let ((disk, base, mut model), mut overlay, mut rng) = (two_omaps(), Overlay::default(), Rng(steps));
+        model.retain(|(_, key), _| key.starts_with(&2_u64.to_be_bytes()));
+        overlay.drop_numbered(Table::Omap, 1);
+        base.apply(&overlay, Mark::first()).unwrap();
+        disk.fail_after(Some(steps));
+        while let Ok(has_stepped) = base.tidy(None) {
+            assert!(has_stepped, "it ends within {steps} steps");
+        }
+        let base = TreeBase::open(disk.crash(CrashLoss::Random, &mut |n| rng.below(n)).kv, 10_000).unwrap();
+        assert!(rows(&base) == model, "after {steps} steps");
+        while base.tidy(None).unwrap() {}
+        base.refresh().unwrap();
+        assert!(rows(&base) == model && base.visible().version.bytes() < 2_200_000, "after {steps} steps");
+    }
 }
 
 #[test]

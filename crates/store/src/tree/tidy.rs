@@ -1,4 +1,4 @@
-//! Gives back the space of removed rows when the disk is nearly full, or was when an omap was dropped, when the
+//! Gives back the space of removed rows when a checkpoint has left that for later, when the disk is nearly full, when the
 //! metadata has overflowed its own device, and when an operator asks for a compaction.
 //!
 //! Otherwise merges advance only with checkpoints, and a full disk takes no writes that would lead to one. Space is free for
@@ -23,12 +23,31 @@ impl Writer {
     /// is still without most of it.
     pub(super) fn tidy(&mut self, cache: &BlockCache, gain_min: Option<u64>) -> Result<bool, KvError> {
         let dropped = (!self.durable.dropped.is_empty()).then_some(0);
-        let Some(gain_min) = [gain_min, self.tidying, dropped].into_iter().flatten().min() else { return Ok(false) };
+        let gain_min = [gain_min, self.tidying, dropped].into_iter().flatten().min();
+        if gain_min.is_none() && self.unmerged == 0 {
+            return Ok(false);
+        }
         self.reclaim(cache).map_err(unwritable)?;
+        if self.continue_merges()? {
+            return Ok(true);
+        }
+        let Some(gain_min) = gain_min else { return Ok(false) };
         let has_stepped = self.tidy_step(gain_min.max(STEP_BYTES as u64))?;
         self.tidying = has_stepped.then_some(gain_min);
         self.is_merge_requested &= has_stepped;
         Ok(has_stepped)
+    }
+
+    /// Takes a step of the merges that checkpoints have left undone; `false` if there is none.
+    fn continue_merges(&mut self) -> Result<bool, KvError> {
+        if self.unmerged == 0 || !self.durable.is_merging() || !self.has_room_to_merge() {
+            self.unmerged = 0;
+            return Ok(false);
+        }
+        let mut next = Version::clone(&self.durable);
+        self.merge(&mut next, STEP_BYTES)?;
+        self.unmerged = self.unmerged.saturating_sub(STEP_BYTES);
+        self.commit(next).map(|()| true)
     }
 
     fn tidy_step(&mut self, gain_min: u64) -> Result<bool, KvError> {

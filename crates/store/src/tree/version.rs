@@ -110,8 +110,7 @@ pub struct Version {
     pub mark: Mark,
     pub runs: Vec<Run>,
     pub usage: Usage,
-    /// The numbers of omaps that were dropped when there was no space to mark each of their rows as removed. Merges leave
-    /// these rows out.
+    /// The numbers of omaps that were dropped without marking each of their rows as removed. Merges leave these rows out.
     pub dropped: BTreeSet<u64>,
 }
 
@@ -134,7 +133,12 @@ impl Version {
     /// Whether merging all runs is worth it on a full disk, where it should free at least so many bytes.
     pub fn is_worth_merging(&self, gain_min: u64) -> bool {
         let removed: u64 = self.runs.iter().map(|run| self.removed_by(run)).sum();
-        !self.dropped.is_empty() || removed >= (self.bytes() / 16).max(gain_min)
+        !self.dropped.is_empty() || removed >= self.gain_worth_a_merge().max(gain_min)
+    }
+
+    /// How many bytes a merge of all runs should free.
+    pub fn gain_worth_a_merge(&self) -> u64 {
+        self.bytes() / 16
     }
 
     /// None may be merging.
