@@ -10,6 +10,7 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -392,6 +393,7 @@ impl Committer {
             part.sort_unstable();
             {
                 let mut state = self.shared.write_state();
+                self.shared.times_freed.fetch_add(1, Ordering::SeqCst);
                 state.pending_free -= part.iter().map(|(_, n)| n).sum::<u64>();
                 let mut alloc = state.alloc.lock();
                 part.iter().for_each(|run| alloc.free(*run));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use os::{Access, AccessKind, Coll, ReadError};
@@ -121,6 +122,8 @@ pub struct Plan {
     pub off: u64,
     pub end: u64,
     pub blocks: Vec<Block>,
+    /// [`Shared::times_freed`] at the look-up.
+    times_freed: u64,
 }
 
 impl Plan {
@@ -217,7 +220,7 @@ impl Shared {
     /// Appends `blocks` blocks of a compressed extent from block `first` on. `read` reads what is stored.
     fn read_part(
         &self,
-        extent: &Extent,
+        extent: &Arc<Extent>,
         first: u8,
         blocks: usize,
         from: Source,
@@ -284,10 +287,17 @@ impl Shared {
     pub fn plan(&self, state: &State, key: &[u8], off: u64, len: u64, wait: Wait) -> Result<Option<Plan>, KvError> {
         let Some(onode) = self.onode(state, key, wait)? else { return Ok(None) };
         let end = off.saturating_add(len).min(onode.size);
+        let times_freed = self.times_freed.load(Ordering::SeqCst);
         if off >= end {
-            return Ok(Some(Plan { off: 0, end: 0, blocks: Vec::new() }));
+            return Ok(Some(Plan { off: 0, end: 0, blocks: Vec::new(), times_freed }));
         }
-        Ok(Some(Plan { off, end, blocks: self.blocks_in(state, &onode, off, end, wait)? }))
+        Ok(Some(Plan { off, end, blocks: self.blocks_in(state, &onode, off, end, wait)?, times_freed }))
+    }
+
+    /// Whether other data may have been written to the blocks of a plan. Checksums cannot tell: all pages that end with their
+    /// own crc32c have the same one.
+    pub fn may_be_reused(&self, plan: &Plan) -> bool {
+        self.times_freed.load(Ordering::SeqCst) != plan.times_freed
     }
 
     pub fn read_object(
@@ -315,17 +325,21 @@ impl Shared {
         let mut has_failed = false;
         loop {
             let mut buf = ReadBuffer::new(now.bytes());
-            let Err((i, why)) = self.read_blocks(&now.blocks, from, &mut buf.buf) else {
+            let read = self.read_blocks(&now.blocks, from, &mut buf.buf);
+            if read.is_ok() && !self.may_be_reused(&now) {
                 return Ok(Some(now.cut(buf)));
-            };
-            // The object may have changed meanwhile, and its old blocks may have been reused. Otherwise the error is real,
+            }
+            // The object may have changed meanwhile, and its old blocks may have been reused. Otherwise an error is real,
             // if it persists. The lock is not held while the disk is read: a bad sector can take half a minute.
             let Some(next) = plan()? else { return Ok(None) };
-            let is_real = next.blocks == now.blocks;
-            if is_real && has_failed {
-                return Err(self.io_error(coll, oid, (now.off / BLOCK + i as u64) * BLOCK, why));
+            let is_unchanged = next.blocks == now.blocks;
+            match read {
+                Ok(()) if is_unchanged => return Ok(Some(now.cut(buf))),
+                Err((i, why)) if is_unchanged && has_failed => {
+                    return Err(self.io_error(coll, oid, (now.off / BLOCK + i as u64) * BLOCK, why));
+                }
+                _ => (now, has_failed) = (next, is_unchanged),
             }
-            (now, has_failed) = (next, is_real);
         }
     }
 

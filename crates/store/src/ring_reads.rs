@@ -3,8 +3,8 @@
 //! A thread for each such read costs more than the read itself: waking it, and being woken by it. Where the kernel or a
 //! container forbids io_uring, there is no [`RingReads`], and threads do it.
 //!
-//! As in [`crate::read`], the blocks are looked up under the lock of the state and read without it. If they were reused
-//! meanwhile, their checksums do not match, and the read has to be repeated in another way.
+//! As in [`crate::read`], the blocks are looked up under the lock of the state and read without it. If they may have been
+//! reused meanwhile, the read has to be repeated in another way.
 
 #![allow(unsafe_code, reason = "the kernel writes to a buffer after the call has returned")]
 
@@ -158,7 +158,7 @@ impl RingReads {
         let start = buffer.buf.len();
         // SAFETY: the kernel has initialised `len` bytes after the old end, which are within the capacity.
         unsafe { buffer.buf.set_len(start + len) };
-        let intact = verify(&plan.blocks, &buffer.buf[start..]).is_ok();
+        let intact = !self.shared.may_be_reused(&plan) && verify(&plan.blocks, &buffer.buf[start..]).is_ok();
         Some((request, intact.then(|| plan.cut(buffer))))
     }
 }

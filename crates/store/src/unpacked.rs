@@ -8,26 +8,22 @@ use crate::extent::Extent;
 /// How many extents are kept, of 128 KiB at most.
 const KEPT: usize = 8;
 
-/// An extent is never changed, so what was decompressed stays right. If its place was given to another one since, the
-/// checksums differ.
-type Key = (u64, u32, u32);
+/// An extent is recognised by its address in memory. Its description would not do: the next extent in the same place can have
+/// the same checksums, as data does that includes its own.
+type Entry = (Arc<Extent>, Arc<[u8]>);
 
 #[derive(Debug, Default)]
-pub struct Unpacked(Mutex<VecDeque<(Key, Arc<[u8]>)>>);
-
-fn key(extent: &Extent) -> Key {
-    (extent.place(), extent.crc, extent.plain_crc)
-}
+pub struct Unpacked(Mutex<VecDeque<Entry>>);
 
 impl Unpacked {
-    pub fn get(&self, extent: &Extent) -> Option<Arc<[u8]>> {
+    pub fn get(&self, extent: &Arc<Extent>) -> Option<Arc<[u8]>> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.iter().find(|(known, _)| *known == key(extent)).map(|(_, data)| data.clone())
+        kept.iter().find(|(known, _)| Arc::ptr_eq(known, extent)).map(|(_, data)| data.clone())
     }
 
-    pub fn put(&self, extent: &Extent, data: Arc<[u8]>) {
+    pub fn put(&self, extent: &Arc<Extent>, data: Arc<[u8]>) {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.truncate(KEPT - 1);
-        kept.push_front((key(extent), data));
+        kept.push_front((extent.clone(), data));
     }
 }

@@ -17,5 +17,6 @@ mod old_format;
 mod prefetch;
 mod raw;
 mod rescue;
+mod reused_blocks;
 mod sharing;
 mod spillover;

@@ -1,0 +1,108 @@
+//! Blocks that get other data with the same checksum, which is what all pages have that end with their own crc32c.
+
+use std::io;
+use std::sync::{Arc, Barrier, Mutex};
+
+use bytes::Bytes;
+use os::{Algorithm, Compression, CompressionMode, ObjectRead, Transaction, TxOp};
+use store::sim::SimDisk;
+use store::{BlockDevice, Store};
+
+use crate::gen_txn::{Rng, first_txn, object, options, pg, superblock};
+
+/// 64 KiB, each page of which begins with a record and its checksum.
+fn pages(seed: u64) -> Bytes {
+    let mut rng = Rng(seed);
+    let mut page: Vec<u8> = (0..28).map(|_| rng.next() as u8).collect();
+    page.extend(types::crc32c(0, &page).to_le_bytes());
+    page.resize(4096, 0);
+    page.repeat(16).into()
+}
+
+/// Commits, and makes a checkpoint.
+fn change(store: &Store, op: TxOp) {
+    store.submit(0, &Transaction { ops: vec![op] }).unwrap();
+    store.commit_step().unwrap();
+    store.compact();
+    store.commit_step().unwrap();
+}
+
+fn write(store: &Store, n: u64, seed: u64) {
+    change(store, TxOp::Write { coll: pg(0), oid: object(n), off: 0, data: pages(seed), fadvise: 0 });
+}
+
+fn first_page(store: &dyn ObjectRead, n: u64) -> Bytes {
+    store.read(pg(0), &object(n), 0, 4096).unwrap().unwrap()
+}
+
+/// The next read meets the test twice at a barrier, if there is one.
+#[derive(Debug)]
+struct Pausing {
+    below: Arc<dyn BlockDevice>,
+    pause: Mutex<Option<Arc<Barrier>>>,
+}
+
+impl BlockDevice for Pausing {
+    fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+        let pause = self.pause.lock().unwrap().take();
+        if let Some(barrier) = pause {
+            barrier.wait();
+            barrier.wait();
+        }
+        self.below.read_at(off, buf)
+    }
+
+    fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+        self.below.write_at(off, data)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.below.sync()
+    }
+
+    fn len(&self) -> u64 {
+        self.below.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.below.set_len(len)
+    }
+}
+
+/// Its file system is so small that freed blocks are used again at once.
+fn new_store() -> (Arc<Pausing>, Store) {
+    let mut devices = SimDisk::within(24 << 20).0.devices();
+    let block = Arc::new(Pausing { below: devices.block, pause: Mutex::default() });
+    devices.block = block.clone();
+    let store = Store::open_devices(devices, options(), "sim", &superblock()).unwrap();
+    store.submit(0, &first_txn()).unwrap();
+    (block, store)
+}
+
+#[test]
+fn what_was_decompressed_is_not_taken_for_the_next_extent_in_its_place() {
+    let (_, store) = new_store();
+    let (mode, algorithm) = (CompressionMode::Force, Algorithm::Snappy);
+    let how = Compression { mode, algorithm, required_ratio: 0.875, min_blob_size: 64 << 10, max_blob_size: 64 << 10 };
+    store.set_compression([(1, how)].into());
+    for n in 0..4 {
+        write(&store, n, n + 1);
+        assert!(first_page(&store, n) == pages(n + 1)[..4096], "object {n}");
+        change(&store, TxOp::Remove { coll: pg(0), oid: object(n) });
+    }
+    assert_eq!(store.compression_counts().kept, 4);
+}
+
+#[test]
+fn a_slow_read_does_not_return_the_data_of_the_object_that_got_its_blocks() {
+    let ((block, store), barrier) = (new_store(), Arc::new(Barrier::new(2)));
+    write(&store, 0, 1);
+    *block.pause.lock().unwrap() = Some(barrier.clone());
+    let reader = store.reader();
+    let read = std::thread::spawn(move || first_page(&reader, 0));
+    barrier.wait();
+    write(&store, 0, 2);
+    write(&store, 1, 3);
+    barrier.wait();
+    assert!(read.join().unwrap() == pages(2)[..4096]);
+}
