@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! batch   ┌ magic 8 · store's tag 8 · position 8 · first transaction 8
-//!   64 B  │ transactions 4 · body length 4 · crc32c of header and body 4 · zeros 20
+//!   64 B  │ transactions 4 · body length 4 · crc32c of header and body 4 · hash of the body 8 · zeros 12
 //!         └ body: records
 //! record    meta length 4 · pieces 4 · (block 4 · blocks 4 · bytes 4)… · meta · bytes of pieces
 //! ```
@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use denc::{DecodeError, Decoder};
+use twox_hash::XxHash3_64;
 
 use crate::aligned::AlignedBuf;
 use crate::crc::crc32c_of;
@@ -109,6 +110,8 @@ struct Header {
     first_txn: u64,
     count: u32,
     body_len: u32,
+    /// See [`body_hash`]. Earlier versions wrote 0.
+    hash: u64,
 }
 
 /// The log's file, which grows up to the size of the ring.
@@ -263,7 +266,8 @@ impl Wal {
             return None;
         }
         let (tag, pos) = (u64_at(8), u64_at(16));
-        let header = Header { tag, pos, first_txn: u64_at(24), count: u32_at(32), body_len: u32_at(36) };
+        let header =
+            Header { tag, pos, first_txn: u64_at(24), count: u32_at(32), body_len: u32_at(36), hash: u64_at(44) };
         let fits = pos % self.file.ring + HEADER as u64 + u64::from(header.body_len) <= self.file.ring;
         (fits && header.count > 0).then_some(header)
     }
@@ -303,7 +307,8 @@ impl Wal {
         let mut body = BytesMut::zeroed(header.body_len as usize);
         self.file.device.read_at(at, &mut body)?;
         let stored = u32::from_le_bytes(raw[40..44].try_into().expect("4 bytes"));
-        Ok((batch_crc(raw, &body) == stored).then(|| body.freeze()))
+        let is_intact = batch_crc(raw, &body) == stored && (header.hash == 0 || header.hash == body_hash(&body));
+        Ok(is_intact.then(|| body.freeze()))
     }
 
     /// Searches the rest of the ring for an intact batch with a later transaction.
@@ -450,6 +455,8 @@ impl Wal {
         buf.resize(start + HEADER);
         records.iter().for_each(|r| r.write(&mut buf));
         let batch = &mut buf.as_mut_slice()[start..];
+        let hash = body_hash(&batch[HEADER..]);
+        batch[44..52].copy_from_slice(&hash.to_le_bytes());
         let header = batch[..HEADER].try_into().expect("a header's bytes");
         let crc = batch_crc(header, &batch[HEADER..]);
         batch[40..44].copy_from_slice(&crc.to_le_bytes());
@@ -527,6 +534,11 @@ fn batch_crc(mut header: [u8; HEADER], body: &[u8]) -> u32 {
     crc32c_of(&[&header, body])
 }
 
+/// The crc32c alone can miss a torn batch: it is the same if a page that ends with its own crc32c takes the place of another.
+fn body_hash(body: &[u8]) -> u64 {
+    XxHash3_64::oneshot(body)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -541,6 +553,31 @@ mod tests {
             Meta::Inline(Bytes::copy_from_slice(&n.to_le_bytes())),
             vec![Piece { phys: 1, blocks: 74, data, cached: false }],
         )
+    }
+
+    #[test]
+    fn a_torn_batch_is_not_replayed_although_its_crc_matches() {
+        let page = |byte: u8| {
+            let contents = [byte; BLOCK as usize - 4];
+            [&contents[..], &crate::crc::crc32c(&contents).to_le_bytes()].concat()
+        };
+        let (device, mark) = (Arc::new(SimDevice::default()), Mark { wal_txn: 1, ..Mark::default() });
+        let piece = Piece { phys: 1, blocks: 1, data: page(1).into(), cached: false };
+        let record = Record::new(Meta::Inline(Bytes::new()), vec![piece]);
+        Wal::new(device.clone(), RING, 7, mark).append(&[&record]).unwrap();
+        let replayed = || {
+            let mut wal = Wal::new(device.clone(), RING, 7, mark);
+            wal.replay(|_, _| Ok(())).unwrap();
+            wal.next_txn() - 1
+        };
+        assert_eq!(replayed(), 1);
+        let mut batch = vec![0; HEADER + record.len()];
+        device.read_at(0, &mut batch).unwrap();
+        let at = batch.len() - BLOCK as usize;
+        batch[at..].copy_from_slice(&page(2));
+        assert_eq!(batch_crc(*batch.first_chunk().unwrap(), &batch[HEADER..]).to_le_bytes(), batch[40..44]);
+        device.write_at(0, &batch).unwrap();
+        assert_eq!(replayed(), 0);
     }
 
     #[test]

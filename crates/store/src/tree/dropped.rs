@@ -14,23 +14,6 @@ use crate::kv::{KvError, Table, Wait};
 /// What a row that marks a key as removed takes besides the key, at most.
 const ROW_OVERHEAD: usize = 8;
 
-/// Where [`Dropped`] ends early, in bytes.
-#[derive(Debug, Clone, Copy)]
-pub struct Limit {
-    /// What it takes to mark the keys as removed.
-    pub marks: usize,
-    /// The rows themselves, with their values.
-    pub rows: usize,
-}
-
-impl Limit {
-    /// What is left after a row, if that is within the limit.
-    fn after(self, key: &[u8], value: &[u8]) -> Option<Self> {
-        let marks = self.marks.checked_sub(key.len() + ROW_OVERHEAD)?;
-        Some(Self { marks, rows: self.rows.checked_sub(key.len() + value.len())? })
-    }
-}
-
 /// The keys of these rows, in order.
 pub struct Dropped<'a> {
     storage: &'a Storage,
@@ -41,7 +24,8 @@ pub struct Dropped<'a> {
     ids: Peekable<btree_set::IntoIter<u64>>,
     /// The rows of the present number, and where they end.
     rows: Option<(Merge<'a>, Vec<u8>)>,
-    left: Limit,
+    /// How much space is left to mark them as removed.
+    room: usize,
 }
 
 impl<'a> Dropped<'a> {
@@ -53,11 +37,12 @@ impl<'a> Dropped<'a> {
         ids: impl IntoIterator<Item = u64>,
     ) -> Self {
         let ids = BTreeSet::from_iter(ids).into_iter().peekable();
-        Self { storage, cache, before, table, ids, rows: None, left: Limit { marks: usize::MAX, rows: usize::MAX } }
+        Self { storage, cache, before, table, ids, rows: None, room: usize::MAX }
     }
 
-    pub fn limit_to(&mut self, limit: Limit) {
-        self.left = limit;
+    /// Ends early if it would take more bytes than these to mark all keys as removed.
+    pub fn limit_to(&mut self, bytes: usize) {
+        self.room = bytes;
     }
 
     /// Must not be called again after it has returned `None`.
@@ -72,9 +57,9 @@ impl<'a> Dropped<'a> {
                 }
             };
             while rows.next()? && rows.key() < end.as_slice() {
-                if let Some(value) = rows.value() {
-                    let Some(left) = self.left.after(rows.key(), value) else { return Ok(None) };
-                    self.left = left;
+                if rows.value().is_some() {
+                    let Some(room) = self.room.checked_sub(rows.key().len() + ROW_OVERHEAD) else { return Ok(None) };
+                    self.room = room;
                     return Ok(Some(rows.key().to_vec()));
                 }
             }
