@@ -42,7 +42,7 @@ use denc::{DecodeError, Decoder, Encoder};
 
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
-use self::dropped::{Dropped, Limit};
+use self::dropped::Dropped;
 use self::merge::Merge;
 use self::segment::{Builder, Reading, SEGMENT_BYTES, Segment, tree_key};
 use self::storage::Storage;
@@ -218,6 +218,7 @@ impl TreeBase {
             free,
             unmerged: 0,
             tidying: None,
+            frees_dropped: false,
             is_merge_requested: false,
         };
         let cache = BlockCache::new(cache_bytes);
@@ -462,6 +463,8 @@ struct Writer {
     unmerged: usize,
     /// While it gives back space: what a merge must free to be worth it.
     tidying: Option<u64>,
+    /// It gives back the space of [`Version::dropped`], which takes longer than that has entries.
+    frees_dropped: bool,
     /// All runs are to be merged as soon as no other merge is in progress.
     is_merge_requested: bool,
 }
@@ -522,19 +525,22 @@ impl Writer {
     }
 
     /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows, or
-    /// if these are so many that merging all runs is worth it.
+    /// if they are so large that merging all runs is worth it.
     fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<Run, KvError> {
         let mut run = RunBuilder::default();
         let (storage, before) = (self.storage.clone(), self.durable.clone());
         let mut older = Older::new(&storage, before.clone(), 0);
         // No row is read twice, but neighbours may be in the same block.
         let cache = BlockCache::new(SEGMENT_BYTES);
+        let large = before.gain_worth_a_merge().max(REMOVED_AT_ONCE as u64);
         let mut key = Vec::new();
         for table in Table::ALL {
-            let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, changes.drops(table));
+            let is_large = |id: &u64| table == Table::Omap && before.omap_bytes_at_least(*id) > large;
+            let (large_omaps, others): (Vec<_>, Vec<_>) = changes.drops(table).partition(is_large);
+            left_out.extend(large_omaps);
+            let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, others);
             if table == Table::Omap {
-                let rows = (before.gain_worth_a_merge() as usize).max(REMOVED_AT_ONCE);
-                dropped.limit_to(Limit { marks: self.room_to_merge() / 2, rows });
+                dropped.limit_to(self.room_to_merge() / 2);
             }
             let mut gone = dropped.next()?;
             for (row, value) in changes.sorted_rows(table) {

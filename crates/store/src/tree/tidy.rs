@@ -22,18 +22,19 @@ impl Writer {
     /// See [`crate::kv::KvBase::tidy`]. Once begun, it goes on until the space is free: a disk that is no longer nearly full
     /// is still without most of it.
     pub(super) fn tidy(&mut self, cache: &BlockCache, gain_min: Option<u64>) -> Result<bool, KvError> {
-        let dropped = (!self.durable.dropped.is_empty()).then_some(0);
-        let gain_min = [gain_min, self.tidying, dropped].into_iter().flatten().min();
-        if gain_min.is_none() && self.unmerged == 0 {
+        let gain_min = [gain_min, self.tidying].into_iter().flatten().min();
+        self.frees_dropped |= !self.durable.dropped.is_empty();
+        let is_wanted = gain_min.is_some() || self.frees_dropped;
+        if !is_wanted && self.unmerged == 0 {
             return Ok(false);
         }
         self.reclaim(cache).map_err(unwritable)?;
         if self.continue_merges()? {
             return Ok(true);
         }
-        let Some(gain_min) = gain_min else { return Ok(false) };
-        let has_stepped = self.tidy_step(gain_min.max(STEP_BYTES as u64))?;
-        self.tidying = has_stepped.then_some(gain_min);
+        let has_stepped = is_wanted && self.tidy_step(gain_min)?;
+        self.tidying = gain_min.filter(|_| has_stepped);
+        self.frees_dropped &= has_stepped;
         self.is_merge_requested &= has_stepped;
         Ok(has_stepped)
     }
@@ -50,14 +51,18 @@ impl Writer {
         self.commit(next).map(|()| true)
     }
 
-    fn tidy_step(&mut self, gain_min: u64) -> Result<bool, KvError> {
+    /// Without `gain_min`, only dropped omaps are a reason to merge.
+    fn tidy_step(&mut self, gain_min: Option<u64>) -> Result<bool, KvError> {
         let mut next = Version::clone(&self.durable);
         if !next.is_merging() {
             next.dropped = self.dropped_with_rows()?;
         }
         let goes_on = self.tidying.is_some() && next.is_merging();
-        let has_gaps = self.is_worth_cutting_to(self.cells.used(), gain_min);
-        if (goes_on || self.is_merge_requested || next.is_worth_merging(gain_min)) && self.has_room_to_merge() {
+        let is_needed = goes_on || self.is_merge_requested || !next.dropped.is_empty();
+        let is_worth_it = gain_min.is_some_and(|bytes| next.is_worth_merging(bytes.max(STEP_BYTES as u64)));
+        let cut_min = gain_min.filter(|_| !self.frees_dropped).unwrap_or(0).max(STEP_BYTES as u64);
+        let has_gaps = self.is_worth_cutting_to(self.cells.used(), cut_min);
+        if (is_needed || is_worth_it) && self.has_room_to_merge() {
             if !next.is_merging() {
                 next.start_merge_of_all();
                 self.is_merge_requested = false;
@@ -65,7 +70,7 @@ impl Writer {
             self.merge(&mut next, STEP_BYTES)?;
         } else if next.dropped == self.durable.dropped && !(has_gaps && self.move_to_front(&mut next)?) {
             let end = self.cells.end();
-            if self.is_worth_cutting_to(end, gain_min) {
+            if self.is_worth_cutting_to(end, cut_min) {
                 self.set_len(end).map_err(unwritable)?;
             }
             return Ok(false);

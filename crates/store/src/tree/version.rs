@@ -17,7 +17,7 @@ use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use super::cache::BlockCache;
 use super::cells::Blob;
 use super::filter::Probe;
-use super::segment::{Counts, Description, Segment};
+use super::segment::{Counts, Description, Segment, tree_key};
 use super::storage::Storage;
 use super::usage::Usage;
 use crate::key::parse_numbered;
@@ -133,12 +133,20 @@ impl Version {
     /// Whether merging all runs is worth it on a full disk, where it should free at least so many bytes.
     pub fn is_worth_merging(&self, gain_min: u64) -> bool {
         let removed: u64 = self.runs.iter().map(|run| self.removed_by(run)).sum();
-        !self.dropped.is_empty() || removed >= self.gain_worth_a_merge().max(gain_min)
+        removed >= self.gain_worth_a_merge().max(gain_min)
     }
 
     /// How many bytes a merge of all runs should free.
     pub fn gain_worth_a_merge(&self) -> u64 {
         self.bytes() / 16
+    }
+
+    /// The bytes of the segments that have only rows of one omap.
+    pub fn omap_bytes_at_least(&self, id: u64) -> u64 {
+        let [from, to] = [id, id + 1].map(|id| tree_key(Table::Omap, &id.to_be_bytes()));
+        let slices =
+            self.runs.iter().flat_map(|run| run.slices[run.slice_from(&from)..run.slice_from(&to)].iter().skip(1));
+        slices.map(|slice| u64::from(slice.segment.described.bytes)).sum()
     }
 
     /// None may be merging.
