@@ -385,6 +385,7 @@ mod tests {
         let space =
             types::StoreStatfs { data_stored: 5000 * copies, omap_allocated: 700 * copies, ..Default::default() };
         pgs.pool_space.insert((pool, 0), space.clone());
+        pgs.pgs.get_mut(&PgId::new(pool, 0)).unwrap().stats.sum.num_omap_bytes = 700;
         // This OSD is not up.
         pgs.pool_space.insert((pool, map.max_osd()), space);
         let ours: Value = serde_json::from_str(&status(&pgs, &map, 100)[0].dump().to_json()).unwrap();

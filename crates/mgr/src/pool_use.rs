@@ -45,13 +45,12 @@ impl PoolUse {
         }
         let each = |bytes: i64| if copies > 0.0 { (bytes.max(0) as f64 / copies) as u64 } else { 0 };
         let store = &stat.store_stats;
-        let ((stored_data, used_data), (stored_omap, used_omap)) = match stat.num_store_stats {
-            0 => ((sum.num_bytes, sum.num_bytes), (sum.num_omap_bytes, sum.num_omap_bytes)),
-            _ => {
-                let stored = |bytes| each(bytes).cast_signed();
-                ((stored(store.data_stored), store.allocated), (stored(store.omap_allocated), store.omap_allocated))
-            }
+        let (stored_data, used_data, used_omap) = match stat.num_store_stats {
+            0 => (sum.num_bytes, sum.num_bytes, sum.num_omap_bytes),
+            _ => (each(store.data_stored).cast_signed(), store.allocated, store.omap_allocated),
         };
+        // Primaries derive the omaps' space from this, whether the other copies have been recovered or not.
+        let stored_omap = sum.num_omap_bytes;
         let [stored_data, stored_omap, used_data, used_omap] =
             [stored_data, stored_omap, used_data, used_omap].map(|n| n.max(0).cast_unsigned());
         let used = used_data + used_omap;
@@ -113,4 +112,18 @@ fn rule_avail(pgs: &PgMap, map: &OsdMap, p: &PgPool) -> u64 {
     };
     let least = weights.iter().filter_map(avail).reduce(f64::min);
     least.map_or(0, |bytes| bytes as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn omaps_do_not_seem_to_grow_while_copies_are_recovered() {
+        let mut stat = PoolStat { num_store_stats: 3, ..PoolStat::default() };
+        let sum = &mut stat.stats.sum;
+        (sum.num_object_copies, sum.num_objects_degraded, sum.num_omap_bytes) = (30, 10, 700);
+        (stat.store_stats.data_stored, stat.store_stats.omap_allocated) = (2 * 5000, 3 * 700);
+        assert_eq!(PoolUse::stored_in(&PgPool { size: 3, ..PgPool::default() }, &stat), 5700);
+    }
 }
