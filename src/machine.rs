@@ -194,6 +194,20 @@ mod tests {
     }
 
     #[test]
+    fn the_slot_of_a_disk_is_the_first_link_that_leads_to_it() {
+        let folder = std::env::temp_dir().join(format!("spirula-by-path-{}", std::process::id()));
+        std::fs::create_dir(&folder).unwrap();
+        for (link, target) in
+            [("pci-0", "/dev/gone"), ("pci-1", "/dev/zero"), ("pci-2", "/dev/null"), ("pci-3", "/dev/null")]
+        {
+            std::os::unix::fs::symlink(target, folder.join(link)).unwrap();
+        }
+        let found = ["/dev/null", "/dev/full"].map(|disk| link_to(Path::new(disk), &folder));
+        std::fs::remove_dir_all(&folder).unwrap();
+        assert_eq!(found, [Some(folder.join("pci-2").display().to_string()), None]);
+    }
+
+    #[test]
     fn ids_and_slots_are_listed_where_they_are_known() {
         let in_slot = Disk { slot: "/dev/disk/by-path/pci-1".to_owned(), ..disk("sdb", "hdd", "") };
         let expected =

@@ -145,3 +145,25 @@ fn keys_are_unique_and_not_derived_from_each_other() {
     assert_ne!(a, b);
     assert_eq!(key("client.a"), a, "a key stays");
 }
+
+#[test]
+fn neither_a_new_osd_nor_a_map_from_outside_makes_a_host_too_heavy() {
+    let mut c = Cluster::with(&[("osd_crush_initial_weight", "20000")]);
+    c.boot(0);
+    let mut other_host = c.boot_message(1);
+    other_host.metadata.insert("hostname".to_owned(), "other".to_owned());
+    let conn = c.connect(EntityName::osd(1), "osd.1", addr(7004, 9));
+    c.send(conn, other_host);
+    c.boot(2);
+    let mut map = crush(&mut c);
+    assert_eq!([0, 1, 2].map(|osd| map.is_held(osd)), [true, true, false]);
+    let log = c.ok(r#"{"prefix":"log last"}"#);
+    assert!(
+        log.contains("osd.2 is in no place of the CRUSH map and gets no data: a bucket would be too heavy"),
+        "{log}"
+    );
+    let host = [("host", "vm"), ("root", "default")].map(|(kind, name)| (kind.to_owned(), name.to_owned())).into();
+    map.insert_item(2, 20_000 << 16, "osd.2", &host).unwrap();
+    let (r, rs) = set_crush(&mut c, &map);
+    assert!(r < 0 && rs.contains("too heavy"), "{r}: {rs}");
+}

@@ -225,6 +225,23 @@ fn the_autoscaler_changes_pools_whose_mode_is_on() {
 }
 
 #[test]
+fn the_autoscaler_leaves_a_pool_alone_while_one_of_its_pgs_is_stale() {
+    let mut c = Cluster::with_osds(3);
+    assert_eq!(create(&mut c, "p", "").0, 0);
+    assert_eq!(set(&mut c, "p", "pg_autoscale_mode", "on").0, 0);
+    tell_all(&mut c, 1);
+    let clean = pg_state::ACTIVE | pg_state::CLEAN;
+    for (reported_seq, state, target) in [(2, clean | pg_state::STALE, 8), (3, clean, 32)] {
+        let mut stats = MPGStats::default();
+        stats.osd_stat.statfs.total = 10 << 30;
+        stats.pg_stat.insert(PgId::new(1, 0), PgStat { state, reported_seq, ..PgStat::default() });
+        c.report(0, stats);
+        c.pass(70);
+        assert_eq!(dump(&mut c)["pools"][0]["pg_num_target"], target);
+    }
+}
+
+#[test]
 fn an_upmap_is_removed_when_the_pool_s_size_changes() {
     let mut c = Cluster::with_osds(4);
     assert_eq!(create(&mut c, "p", "").0, 0);
