@@ -37,8 +37,7 @@ impl Trace {
     }
 
     fn mix_bytes(&mut self, bytes: &[u8]) {
-        let crc = types::crc32c(0, bytes);
-        self.mix(u64::from(crc) ^ ((bytes.len() as u64) << 32));
+        self.mix(twox_hash::XxHash3_64::oneshot(bytes));
     }
 
     fn keep(&mut self, line: String) {

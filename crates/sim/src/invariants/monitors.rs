@@ -14,18 +14,23 @@ use crate::world::{HostId, World};
 pub(super) struct Monitors {
     leaders: SortedMap<Term, MemberId>,
     /// Term and checksum of each committed entry.
-    committed: SortedMap<Index, (Term, u32)>,
+    committed: SortedMap<Index, (Term, u64)>,
     /// How far the log of each incarnation has been checked.
     checked: BTreeMap<(HostId, u32), Index>,
-    maps: BTreeMap<Epoch, u32>,
+    maps: BTreeMap<Epoch, u64>,
     newest: BTreeMap<(HostId, u32), Epoch>,
 }
 
-fn sum(payload: &Payload) -> u32 {
+/// Not a crc32c: encoded maps end with their own, so all of the same length would have the same.
+fn hash(bytes: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot(bytes)
+}
+
+fn sum(payload: &Payload) -> u64 {
     match payload {
         Payload::Noop => 1,
-        Payload::Data(data) => types::crc32c(2, data),
-        Payload::Members(members) => members.iter().fold(3, |sum, id| types::crc32c(sum, &id.to_le_bytes())),
+        Payload::Data(data) => hash(data),
+        Payload::Members(members) => hash(&members.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<_>>()),
     }
 }
 
@@ -52,10 +57,28 @@ impl Invariant for Monitors {
             assert!(*newest <= map.epoch, "mon.{name} went back from map {newest} to {}", map.epoch);
             if *newest < map.epoch {
                 *newest = map.epoch;
-                let seen = types::crc32c(0, &map.encode_canonical());
+                let seen = hash(&map.encode_canonical());
                 let known = *self.maps.entry(map.epoch).or_insert(seen);
                 assert_eq!(known, seen, "mon.{name} has a different map {}", map.epoch);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use osdmap::OsdMap;
+
+    use super::*;
+
+    #[test]
+    fn maps_of_the_same_length_are_told_apart() {
+        let [one, other] = [1, 2].map(|flags| {
+            let mut map = OsdMap::default();
+            map.flags = flags;
+            map.encode_canonical()
+        });
+        assert_eq!(one.len(), other.len());
+        assert_ne!(hash(&one), hash(&other));
     }
 }
