@@ -414,7 +414,8 @@ impl Shared {
     /// All blocks that are still free. [`Self::statfs`] reports less, since log and metadata count as used there; but a
     /// write accepted on that basis must succeed even if the metadata has grown since.
     pub fn spare_blocks(&self, state: &State) -> u64 {
-        self.spare_blocks_keeping(state, reserve(self.size))
+        // The rows that wait for a checkpoint may need more than the reserve.
+        self.spare_blocks_keeping(state, reserve(self.size) + state.layers.mem_bytes())
     }
 
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into

@@ -40,9 +40,12 @@ impl<'a> Dropped<'a> {
         Self { storage, cache, before, table, ids, rows: None, room: usize::MAX }
     }
 
-    /// Ends early if it would take more bytes than these to mark all keys as removed.
+    /// Ends early if it would take more bytes than these to mark the remaining keys as removed. That is only possible for
+    /// omaps.
     pub fn limit_to(&mut self, bytes: usize) {
-        self.room = bytes;
+        if self.table == Table::Omap {
+            self.room = self.room.min(bytes);
+        }
     }
 
     /// Must not be called again after it has returned `None`.

@@ -539,9 +539,7 @@ impl Writer {
             let (large_omaps, others): (Vec<_>, Vec<_>) = changes.drops(table).partition(is_large);
             left_out.extend(large_omaps);
             let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, others);
-            if table == Table::Omap {
-                dropped.limit_to(self.room_to_merge() / 2);
-            }
+            dropped.limit_to(self.room_to_merge() / 2);
             let mut gone = dropped.next()?;
             for (row, value) in changes.sorted_rows(table) {
                 key.clear();
@@ -549,7 +547,7 @@ impl Writer {
                 key.extend_from_slice(row);
                 while let Some(next) = gone.take_if(|next| *next <= key) {
                     if next < key {
-                        run.push(self, &next, None)?;
+                        self.push_removal(&mut run, &next, &mut dropped)?;
                     }
                     gone = dropped.next()?;
                 }
@@ -559,7 +557,7 @@ impl Writer {
                 }
             }
             while let Some(next) = gone {
-                run.push(self, &next, None)?;
+                self.push_removal(&mut run, &next, &mut dropped)?;
                 gone = dropped.next()?;
             }
             left_out.extend(dropped.left_out());
@@ -593,6 +591,22 @@ impl Writer {
         self.room_to_merge() as u64 >= 4 * CELL
     }
 
+    /// [`Self::room_to_merge`] again if the last row has ended a segment, since data may have taken space meanwhile.
+    fn room_after_segment(&self, run: &RunBuilder) -> usize {
+        match run.is_between_segments() {
+            true if self.has_room_to_merge() => self.room_to_merge(),
+            true => 0,
+            false => usize::MAX,
+        }
+    }
+
+    /// Marks a row of a dropped number as removed.
+    fn push_removal(&mut self, run: &mut RunBuilder, key: &[u8], dropped: &mut Dropped) -> Result<(), KvError> {
+        run.push(self, key, None)?;
+        dropped.limit_to(self.room_after_segment(run) / 2);
+        Ok(())
+    }
+
     /// Moves rows to a growing run from those before it; returns where these begin.
     fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<usize, KvError> {
         let before = version.runs[..growing].iter().rposition(|run| run.phase != Phase::Merging);
@@ -609,6 +623,7 @@ impl Writer {
             if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
                 run.push(self, rows.key(), rows.value())?;
                 room = room.saturating_sub(rows.key().len() + rows.value().map_or(0, <[u8]>::len));
+                room = room.min(self.room_after_segment(&run));
             }
             // If nothing but removed rows follows, a segment may never become full.
             let enough = if run.is_between_segments() { bytes } else { 2 * bytes + 4 * SEGMENT_BYTES };

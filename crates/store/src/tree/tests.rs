@@ -313,6 +313,73 @@ fn a_large_dropped_omap_stays_gone_after_a_crash_and_its_space_comes_back() {
     }
 }
 
+/// A device that loses nearly all its free space to object data as soon as it grows.
+#[derive(Debug)]
+struct Contested {
+    below: Arc<dyn BlockDevice>,
+    len_max: u64,
+    len_before: u64,
+}
+
+impl BlockDevice for Contested {
+    fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.below.read_at(off, buf)
+    }
+
+    fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+        match off + data.len() as u64 <= self.len_max {
+            true => self.below.write_at(off, data),
+            false => Err(io::ErrorKind::StorageFull.into()),
+        }
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.below.sync()
+    }
+
+    fn len(&self) -> u64 {
+        self.below.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.below.set_len(len)
+    }
+
+    fn room_to_grow(&self) -> Option<u64> {
+        Some(if self.len() > self.len_before + 4 * CELL { self.len_max - self.len() } else { 1 << 30 })
+    }
+}
+
+#[test]
+fn merges_and_removals_end_early_if_data_takes_the_space_meanwhile() {
+    for is_merge in [true, false] {
+        let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+        let mut overlay_of = |ids: std::ops::Range<u64>| {
+            let mut overlay = Overlay::default();
+            for id in ids.flat_map(|id| [id; 60]) {
+                let key: Vec<u8> = id.to_be_bytes().into_iter().chain((0..100).map(|_| rng.below(256) as u8)).collect();
+                overlay.set(Table::Omap, &key, Some(&[]));
+                model.insert((Table::Omap, key), Bytes::new());
+            }
+            overlay
+        };
+        let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+        (0..7).for_each(|run| base.apply(&overlay_of(10 * run..10 * run + 10), Mark::first()).unwrap());
+        // The eighth run of this size begins a merge.
+        let mut last = if is_merge { overlay_of(70..80) } else { Overlay::default() };
+        if !is_merge {
+            (0..70).for_each(|id| last.drop_numbered(Table::Omap, id));
+            model.clear();
+        }
+        let len_before = disk.kv.len();
+        let device = Contested { below: disk.kv.clone(), len_max: len_before + 24 * CELL, len_before };
+        let base = TreeBase::open(Arc::new(device), 10_000).unwrap();
+        base.apply(&last, Mark::first()).unwrap();
+        base.refresh().unwrap();
+        assert!(rows(&base) == model, "merge: {is_merge}");
+    }
+}
+
 #[test]
 fn a_bad_sector_in_the_first_pages_keeps_no_tree_closed() {
     let disk = SimDisk::new();

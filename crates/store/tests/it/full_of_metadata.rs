@@ -202,6 +202,19 @@ fn rows_are_refused_while_the_store_can_still_start_and_delete() {
 }
 
 #[test]
+fn data_leaves_space_for_the_rows_that_wait_for_a_checkpoint() {
+    let (disk, mut rng) = (SimDisk::raw(SIZE, 32 * MIB, &[]), Rng(9));
+    let store = open(&disk);
+    let submit = |txn: Transaction| store.submit(0, &txn);
+    submit(first_txn()).unwrap();
+    (0..16).for_each(|n| submit(log_of(n, 3000, &mut rng)).unwrap());
+    let refusal = (1000..).find_map(|n| submit(Transaction { ops: vec![write(object(n), 1 << 20)] }).err());
+    assert!(matches!(refusal, Some(store::SubmitError::NoSpace { .. })), "{refusal:?}");
+    store.close().unwrap();
+    check(&disk);
+}
+
+#[test]
 fn rows_and_their_merges_leave_space_for_maps() {
     for (entries, others) in [(150, &[][..]), (1500, &[(Role::Db, 64 * MIB)])] {
         let ((disk, mut store), mut rng, mut n) = (full_of_data(others), Rng(7), 0);
