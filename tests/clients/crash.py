@@ -12,18 +12,21 @@ flight each:
 
 Each operation has one of three outcomes, written down by the process that issued it: acked, failed (an error came
 back), unknown (no answer when the client itself was killed). An acked one must be there once, a failed one never,
-an unknown one at most once.
+an unknown one at most once. Only a delete of nothing may fail.
 
-The pool compresses, and snapshots of it are taken and removed meanwhile. At the end, `fsck` checks each store.
+The pool compresses, and snapshots of it are taken and removed meanwhile. Each must hold what was acked before it was
+asked for, and nothing that a client issued when it knew of it. At the end, a deep scrub compares the copies, and `fsck`
+checks each store.
 
 Each round kills every daemon at once (or, two times in five, some of them; sometimes clients too), starts them again
 and checks. kill -9 alone tests no sync, since the page cache survives it. With --tornfs the daemons' folders lie on
 a file system that keeps in memory what was not synced; after the kill the power is cut: each unsynced write is
 dropped, kept or torn. With --lie that file system says yes to every sync and does nothing: then the loop must fail
-(and exits 0 only if it does), which checks the checker. With --no-direct it refuses O_DIRECT, so that the stores
-write their logs through the page cache. With --disks the OSDs have raw devices, for which files stand.
+after a cut (and exits 0 only if it does), which checks the checker. With --no-direct it refuses O_DIRECT, so that the
+stores write their logs through the page cache. With --disks the OSDs have raw devices, for which files stand.
 """
 import argparse
+import errno
 import itertools
 import os
 import random
@@ -42,7 +45,11 @@ from cluster import Cluster, built, default_binary
 POOL = 'crash'
 WORKERS = 3
 LOGS, COUNTERS, FULLS = 4, 3, 4
+#: The names that whole writes go round in, FULLS at a time, so that those in flight spare most of the last acked ones.
+RING = 24
 DEPTH = 24
+#: So many operations of each worker are acked before a crash.
+LEAST = 20
 #: Tags of one worker's round.
 ROUND = 1_000_000
 #: The size of a raw device.
@@ -78,6 +85,17 @@ class Journal:
         os.write(self.fd, (' '.join(map(str, words)) + '\n').encode())
 
 
+def rotate(folder):
+    """Makes the workers take new names for whole writes and deletes, so that the old objects stay as they are."""
+    with open(os.path.join(folder, 'rotations'), 'ab') as f:
+        f.write(b'.')
+
+
+def rotations(folder):
+    path = os.path.join(folder, 'rotations')
+    return os.path.getsize(path) if os.path.exists(path) else 0
+
+
 def worker(conf, number, start_tag, folder):
     """One client process. Runs until its file `stop` appears; then waits for what is in flight."""
     import capi
@@ -89,6 +107,7 @@ def worker(conf, number, start_tag, folder):
     busy = set()
     stop = os.path.join(folder, 'stop')
     counts = {}
+    turns = itertools.count()
     # Objects of this round's own, so that they stay small however long the loop runs.
     mine = '%d.%d' % (number, start_tag // ROUND)
 
@@ -96,7 +115,7 @@ def worker(conf, number, start_tag, folder):
         while flying and (flying[0][0].done() or block):
             done, kind, obj, t = flying.pop(0)
             rc = done.wait()
-            journal.note('A' if rc >= 0 else 'F', t, rc)
+            journal.note('A' if rc >= 0 else 'F', t, rc, time.monotonic_ns())
             busy.discard(obj)
             if kind == 'count':
                 # A guard that does not hold: an earlier operation is there twice, or is there though it failed.
@@ -124,13 +143,13 @@ def worker(conf, number, start_tag, folder):
             w = w.setxattr('n', b'%d' % (n + 1)).omap_set({'tag.%d' % tag: b'%d' % n}).append(record(tag, size % 500))
             size = size % 500
         else:
-            obj = 'full.%s.%d' % (mine, rng.randrange(FULLS))
+            obj = 'full.%s.%d.%d' % (mine, rotations(folder), (next(turns) // 2 + rng.randrange(FULLS)) % RING)
             if rng.random() < 0.1:
                 # Large data goes to its place before the log knows of it.
                 size += rng.choice([100000, 700000, 3000000])
             w = io.write().write_full(version_of(tag, size)) if kind == 'full' else io.write().remove()
         busy.add(obj)
-        journal.note('I', tag, kind, obj, size)
+        journal.note('I', tag, kind, obj, size, crash_snapshots.newest_known(io))
         flying.append((w.aio(obj), kind, obj, tag))
         tag += 1
         reap(len(flying) > DEPTH)
@@ -150,18 +169,22 @@ def read_count(io, obj):
 
 # ---------------------------------------------------------------------------------------------- the check
 
-def outcomes(folder):
-    """Every operation ever issued: {tag: [kind, object, size, outcome]}; the order of tags is that of issue."""
+def outcomes(folder, since=0):
+    """Every operation issued from the tag `since` on; the order of tags is that of issue.
+
+    {tag: [kind, object, size, outcome, result, time of the answer, newest snapshot that the client knew at issue]}
+    """
     ops = {}
     for name in sorted(os.listdir(folder)):
-        if not name.startswith('journal.'):
+        if not name.startswith('journal.') or int(name.split('.')[2]) < since:
             continue
-        for line in open(os.path.join(folder, name), errors='replace').read().split('\n'):
+        # The last line may be cut short.
+        for line in open(os.path.join(folder, name), errors='replace').read().split('\n')[:-1]:
             words = line.split()
-            if len(words) == 5 and words[0] == 'I':
-                ops[int(words[1])] = [words[2], words[3], int(words[4]), 'unknown', None]
-            elif len(words) == 3 and words[0] in 'AF':
-                ops[int(words[1])][3:] = ['acked' if words[0] == 'A' else 'failed', int(words[2])]
+            if len(words) == 6 and words[0] == 'I':
+                ops[int(words[1])] = [words[2], words[3], int(words[4]), 'unknown', None, None, int(words[5])]
+            elif len(words) == 4 and words[0] in 'AF':
+                ops[int(words[1])][3:6] = ['acked' if words[0] == 'A' else 'failed', int(words[2]), int(words[3])]
     return ops
 
 
@@ -186,7 +209,7 @@ def check_records(obj, tags, ops, wrong):
     seen = {}
     for t in tags:
         seen[t] = seen.get(t, 0) + 1
-    for t, (kind, o, _, outcome, rc) in ops.items():
+    for t, (kind, o, _, outcome, rc, *_) in ops.items():
         n = seen.pop(t, 0)
         if outcome == 'acked' and n != 1:
             wrong.append('%s: acked %s %d is there %d times' % (obj, kind, t, n))
@@ -194,7 +217,7 @@ def check_records(obj, tags, ops, wrong):
             wrong.append('%s: %s %d failed with %s and is there' % (obj, kind, t, rc))
         elif n > 1:
             wrong.append('%s: %s %d of unknown outcome is there %d times' % (obj, kind, t, n))
-    wrong += ['%s: has %d, which nobody wrote' % (obj, t) for t in seen]
+    wrong += ['%s: has %d, which nobody had written' % (obj, t) for t in seen]
     if tags != sorted(tags):
         wrong.append('%s: records are out of order' % obj)
 
@@ -221,6 +244,31 @@ def check_full(obj, data, ops, wrong):
         wrong.append('%s: holds version %d; last acked is %s, a %s' % (obj, tag, last, last and ops[last][0]))
 
 
+def check_errors(obj, ops, wrong):
+    """An object has one writer, so no guard fails, and a delete finds what was written before it."""
+    exists = False
+    for t, (kind, _, _, outcome, rc, *_) in sorted(ops.items()):
+        if outcome == 'failed' and (kind != 'delete' or rc != -errno.ENOENT or exists):
+            wrong.append('%s: %s %d failed with %d%s' % (obj, kind, t, rc, ' after an acked write' * exists))
+        exists = kind != 'delete' and outcome == 'acked'
+
+
+def check_snapshot(obj, snap, old, data, ops, wrong):
+    """A snapshot is checked like a head, with the outcomes that the operations have for it."""
+    name, began = '%s@%s' % (obj, snap.name), crash_snapshots.began(snap)
+    then = {}
+    for t, (kind, o, size, outcome, rc, answered, known) in ops.items():
+        # Until a client knows of a snapshot, its writes may still get into it.
+        if known < snap.snap_id:
+            then[t] = [kind, o, size, 'unknown' if outcome == 'acked' and answered >= began else outcome, rc]
+    if obj.startswith('full'):
+        check_full(name, old, then, wrong)
+        return
+    check_records(name, parse_log(old or b'', wrong, name), then, wrong)
+    if old == b'' or not (data or b'').startswith(old or b''):
+        wrong.append('%s: holds what the object never was' % name)
+
+
 def whole_omap(io, obj):
     """A request gives 1024 pairs at most (`osd_max_omap_entries_per_request`)."""
     import rados
@@ -245,24 +293,27 @@ def check(conf, ops, since):
         by_object.setdefault(op[1], {})[t] = op
     there = {o.key for o in io.list_objects()}
     wrong += ['%s: is there, and nobody wrote it' % o for o in there - set(by_object)]
+    snaps = list(io.list_snaps())
+    oldest = min(map(crash_snapshots.began, snaps), default=0)
+    newest = max((snap.snap_id for snap in snaps), default=0)
     for obj, mine in sorted(by_object.items()):
         if max(mine) < since:
             continue
+        # More than the object ever had.
+        limit = (max if obj.startswith('full') else sum)(op[2] + 21 for op in mine.values())
         try:
-            data = io.read(obj, io.stat(obj)[0] + 1)
+            data = io.read(obj, limit)
         except rados.ObjectNotFound:
             data = None
         # A deleted object is listed as long as it has clones.
         if (data is not None) != (obj in there) and (data is not None or not obj.startswith('full')):
             wrong.append('%s: reading and listing do not agree' % obj)
-        for name, old in crash_snapshots.versions(io, obj):
-            if obj.startswith('full'):
-                is_right = len(old) >= 12 and old == version_of(*struct.unpack_from('<QI', old))
-            else:
-                is_right = (data or b'').startswith(old)
-                parse_log(old, wrong, '%s@%s' % (obj, name))
-            if not is_right:
-                wrong.append('%s: its snapshot %s holds what it never was' % (obj, name))
+        check_errors(obj, mine, wrong)
+        # To save time: whole objects are many, and those from before or after all snapshots have no clones.
+        is_before = all(op[3] != 'unknown' and op[5] < oldest for op in mine.values())
+        is_after = all(op[6] >= newest for op in mine.values())
+        for snap in [] if obj.startswith('full') and (is_before or is_after) else snaps:
+            check_snapshot(obj, snap, crash_snapshots.read(io, snap, obj, limit), data, mine, wrong)
         if obj.startswith('full'):
             check_full(obj, data, mine, wrong)
             continue
@@ -279,6 +330,28 @@ def check(conf, ops, since):
     return wrong
 
 
+def check_copies(cluster):
+    """A deep scrub of the pool finds nothing, and nothing had to be repaired before it."""
+    def pgs():
+        return {pg['pgid']: pg for pg in cluster.json('pg', 'ls-by-pool', POOL)['pg_stats']}
+
+    def scrubbed():
+        now = pgs()
+        left = [p for p in before if now[p]['last_deep_scrub_stamp'] == before[p]['last_deep_scrub_stamp']]
+        for pgid in left:
+            # Peering may drop a request.
+            if pgid not in asked or time.monotonic() - asked[pgid] > 20:
+                cluster.ask('pg', 'deep-scrub', pgid)
+                asked[pgid] = time.monotonic()
+        return not left and now
+
+    before, asked, started = pgs(), {}, time.time()
+    after = cluster.wait('a deep scrub of every PG', scrubbed, 600)
+    print('  %d PGs scrubbed in %.1f s' % (len(after), time.time() - started), flush=True)
+    return ['PG %s: %s is %d' % (pgid, counter, pg['stat_sum'][counter]) for pgid, pg in after.items()
+            for counter in ('num_scrub_errors', 'num_objects_repaired') if pg['stat_sum'][counter]]
+
+
 # ---------------------------------------------------------------------------------------------- the crashes
 
 class Torn:
@@ -290,6 +363,8 @@ class Torn:
         self.lies = '--lie' in how
         self.mounts = []
         self.told = []
+        #: The power was cut, and everything is mounted again.
+        self.is_back = False
 
     def adopt(self):
         """Moves the folders of a cluster that is down behind mounts."""
@@ -311,9 +386,11 @@ class Torn:
             if said.strip() != 'mounted':
                 raise RuntimeError('%s: %s' % (' '.join(args), said))
             self.mounts.append((d, p))
+        self.is_back = bool(self.told)
 
     def cut(self):
         """The power goes: what was not synced is dropped or torn. The daemons are dead already."""
+        self.is_back = False
         for d, p in self.mounts:
             p.stdin.write('cut\n')
             p.stdin.flush()
@@ -358,9 +435,12 @@ def crash_round(cluster, torn, rng, folder, tags, seconds):
     stop = os.path.join(folder, 'stop')
     if os.path.exists(stop):
         os.unlink(stop)
+    since = tags[0] + ROUND
     children = spawn_workers(cluster, folder, tags)
     try:
-        return crash_under(children, cluster, torn, rng, stop, seconds)
+        crash_snapshots.take_for(cluster, POOL, 1.0 + rng.random() * seconds)
+        wait_for_load(children, cluster, folder, since, 25 if torn and torn.lies and torn.is_back else 150)
+        return crash_under(children, cluster, torn, rng, folder)
     finally:
         # A cluster that does not come back leaves clients that wait for it.
         for child in children:
@@ -368,18 +448,33 @@ def crash_round(cluster, torn, rng, folder, tags, seconds):
             child.wait()
 
 
-def crash_under(children, cluster, torn, rng, stop, seconds):
-    crash_snapshots.take_for(cluster, POOL, 1.0 + rng.random() * seconds)
+def wait_for_load(children, cluster, folder, since, limit):
+    """A crash shows nothing unless every client is at work."""
+    def at_work():
+        acked = [t // ROUND for t, op in outcomes(folder, since).items() if op[3] == 'acked']
+        return all(acked.count(since // ROUND + n) >= LEAST for n in range(WORKERS))
+
+    def ended():
+        return ['client %d ended with %d' % (n, c.returncode) for n, c in enumerate(children) if c.poll() is not None]
+
+    cluster.wait('%d acked operations of each client' % LEAST, lambda: ended() or at_work(), limit)
+    if ended():
+        raise RuntimeError('before the crash, ' + ', '.join(ended()))
+
+
+def crash_under(children, cluster, torn, rng, folder):
     with_power = torn is not None
     if with_power or rng.random() < 0.6:
         victims = None
     else:
         victims = set(rng.sample(sorted(cluster.pids()), rng.randint(1, len(cluster.pids()) - 1)))
+    shot = None
     if rng.random() < 0.4:
         # A client that dies with operations in flight leaves unknown outcomes.
-        child = rng.choice(children)
-        child.send_signal(signal.SIGKILL)
+        shot = rng.choice(children)
+        shot.send_signal(signal.SIGKILL)
     killed = cluster.kill_all(victims)
+    rotate(folder)
     if with_power:
         torn.cut()
         torn.mount()
@@ -387,20 +482,22 @@ def crash_under(children, cluster, torn, rng, stop, seconds):
     cluster.up(timeout=30 if torn and torn.lies else 150)
     healthy = time.time() - restarted
     time.sleep(0.3 + rng.random() * 0.5)
-    open(stop, 'w').close()
-    hung = []
+    open(os.path.join(folder, 'stop'), 'w').close()
+    wrong = []
     for n, child in enumerate(children):
         try:
-            child.wait(25 if torn and torn.lies else 60)
+            status = child.wait(25 if torn and torn.lies else 60)
+            if status != (-signal.SIGKILL if child is shot else 0):
+                wrong.append('client %d ended with %d' % (n, status))
         except subprocess.TimeoutExpired:
-            hung.append('client %d has operations without an answer 60 s after the restart' % n)
+            wrong.append('client %d has operations without an answer 60 s after the restart' % n)
             child.kill()
             child.wait()
     done = time.time() - restarted
     cluster.wait_clean(25 if torn and torn.lies else 90)
     print('  healthy after %.1f s, clients done after %.1f s, clean after %.1f s' % (
         healthy, done, time.time() - restarted), flush=True)
-    return killed, hung
+    return killed, wrong
 
 
 def main():
@@ -456,11 +553,11 @@ def main():
         began = time.time()
         for n in itertools.count():
             started = time.time()
-            killed, hung = crash_round(cluster, torn, rng, journals, tags, a.seconds)
+            killed, of_clients = crash_round(cluster, torn, rng, journals, tags, a.seconds)
             ops = outcomes(journals)
             last = n + 1 >= a.rounds if a.time is None else time.time() - began > a.time
             # The last three rounds each time, everything at the end.
-            wrong = hung + check(cluster.conf, ops, 0 if last else tags[0] - 3 * WORKERS * ROUND)
+            wrong = of_clients + check(cluster.conf, ops, 0 if last else tags[0] - 3 * WORKERS * ROUND)
             done += 1
             count = {k: sum(o[3] == k for o in ops.values()) for k in ('acked', 'failed', 'unknown')}
             print('round %d: killed %s%s; so far %d acked, %d failed, %d unknown; %d wrong; %.0f s' % (
@@ -470,25 +567,28 @@ def main():
                 print('\n'.join('  ' + line for line in torn.told[-len(torn.daemons):]), flush=True)
             if wrong or last:
                 break
+        if not wrong and not a.lie:
+            wrong = check_copies(cluster)
         wrong = wrong or crash_snapshots.check_stores(cluster)
     except Exception as e:
-        wrong = wrong or ['the cluster did not come back: %s' % e]
+        wrong = wrong or ['the loop could not go on: %s' % e]
     finally:
+        found_out = bool(a.lie and wrong and torn and torn.is_back)
         if wrong:
             for line in wrong[:30]:
                 print('  WRONG ' + line)
-            if not a.lie:
+            if not found_out:
                 cluster.show_logs()
         cluster.kill_all()
         if torn:
             torn.unmount()
     ops = outcomes(journals)
     print('%d rounds, %d operations: %d wrong' % (done, len(ops), len(wrong)))
-    if not wrong or a.lie:
+    if not wrong or found_out:
         shutil.rmtree(folder, ignore_errors=True)
     else:
         print('kept for a look: %s' % folder)
-    if a.lie:
+    if a.lie and (found_out or not wrong):
         print('the lying disk was %s' % ('found out' if wrong else 'NOT found out: this checker checks nothing'))
         return 0 if wrong else 1
     return 1 if wrong else 0

@@ -1,15 +1,15 @@
 """Snapshots for crash.py, so that stores share blocks and give them up while they are killed."""
 from __future__ import annotations
 
+import ctypes
 import os
 import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
+    from capi import IoCtx
     from cluster import Cluster
-    from rados import Ioctx
+    from rados import Ioctx, Snap
 
 #: How many snapshots the pool keeps.
 KEPT = 3
@@ -21,24 +21,37 @@ def take_for(cluster: Cluster, pool: str, seconds: float) -> None:
     """Takes snapshots of a pool for so long, and removes the oldest ones."""
     end = time.monotonic() + seconds
     while (left := end - time.monotonic()) > 0:
-        cluster.ask('osd', 'pool', 'mksnap', pool, f's{time.time_ns()}')
+        cluster.ask('osd', 'pool', 'mksnap', pool, f's{time.monotonic_ns()}')
         found = next(p for p in cluster.json('osd', 'pool', 'ls', 'detail') if p['pool_name'] == pool)
         for snap in found['pool_snaps'][:-KEPT]:
             cluster.ask('osd', 'pool', 'rmsnap', pool, snap['name'])
         time.sleep(min(left, PAUSE))
 
 
-def versions(io: Ioctx, name: str) -> Iterator[tuple[str, bytes]]:
-    """The data of an object in each snapshot that has it."""
+def began(snap: Snap) -> int:
+    """When a snapshot was asked for, by the monotonic clock, which all processes share."""
+    return int(snap.name[1:])
+
+
+def newest_known(io: IoCtx) -> int:
+    """The id of the newest snapshot in a client's own map, or 0. This asks nobody."""
+    import capi
+    ids = (ctypes.c_uint64 * 64)()
+    count = capi.L.rados_ioctx_snap_list(io.h, ids, len(ids))
+    assert count >= 0, count
+    return max(ids[:count], default=0)
+
+
+def read(io: Ioctx, snap: Snap, name: str, limit: int) -> bytes | None:
+    """The data of an object in a snapshot; none if that does not have it."""
     import rados
-    for snap in list(io.list_snaps()):
-        io.set_read(snap.snap_id)
-        try:
-            yield snap.name, io.read(name, io.stat(name)[0] + 1)
-        except rados.ObjectNotFound:
-            pass
-        finally:
-            io.set_read(rados.LIBRADOS_SNAP_HEAD)
+    io.set_read(snap.snap_id)
+    try:
+        return io.read(name, limit)
+    except rados.ObjectNotFound:
+        return None
+    finally:
+        io.set_read(rados.LIBRADOS_SNAP_HEAD)
 
 
 def check_stores(cluster: Cluster) -> list[str]:

@@ -62,7 +62,8 @@ class Load:
         return sum(op[3] == "acked" for op in crash.outcomes(self.journals).values())
 
     def goes_on(self, more: int = 300) -> None:
-        """Waits until further operations are acknowledged."""
+        """Waits until further operations are acknowledged. What was written whole until now is not overwritten."""
+        crash.rotate(self.journals)
         begin = self.acked()
         self.cluster.wait(f"{more} more acknowledged operations", lambda: self.acked() >= begin + more)
 
@@ -71,8 +72,8 @@ class Load:
         for client in self.clients:
             assert client.wait(90) == 0, "a client failed"
         operations = crash.outcomes(self.journals)
-        failed = [op for op in operations.values() if op[3] == "unknown"]
-        assert not failed, f"{len(failed)} operations have not ended"
+        unknown = [op for op in operations.values() if op[3] == "unknown"]
+        assert not unknown, f"{len(unknown)} operations have not ended"
         wrong = crash.check(self.cluster.conf, operations, 0)
         assert not wrong, "\n".join(wrong[:30])
         print(f"  {self.acked()} acknowledged operations, all there", flush=True)
