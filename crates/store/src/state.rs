@@ -338,13 +338,13 @@ impl Shared {
         let state = self.read_state();
         // Blocks that wait for a checkpoint count as free: a write that needs them triggers one.
         let allocated = state.alloc.lock().used_by_data().saturating_sub(state.pending_free) * BLOCK;
-        let data = state.space.total();
+        let (data, kept) = (state.space.total(), self.kept_from_data(&state));
         drop(state);
         let internal_metadata = match self.devices.layout.is_raw() {
             true => self.devices.layout.reserved_blocks() * BLOCK,
             false => self.wal_ring + self.devices.kv.len(),
         };
-        let used = allocated + internal_metadata + reserve(self.size);
+        let used = allocated + internal_metadata + kept;
         let (mut total, mut available) = (self.size, self.size.saturating_sub(used));
         if let Some(mut space) = self.space() {
             space.data -= self.free_in_snapshots.load(Ordering::Relaxed).min(space.data.saturating_sub(allocated));
@@ -414,8 +414,18 @@ impl Shared {
     /// All blocks that are still free. [`Self::statfs`] reports less, since log and metadata count as used there; but a
     /// write accepted on that basis must succeed even if the metadata has grown since.
     pub fn spare_blocks(&self, state: &State) -> u64 {
-        // The rows that wait for a checkpoint may need more than the reserve.
-        self.spare_blocks_keeping(state, reserve(self.size) + state.layers.mem_bytes())
+        self.spare_blocks_keeping(state, self.kept_from_data(state))
+    }
+
+    /// The reserve; more on a raw device if the rows that wait for a checkpoint would take most of it.
+    fn kept_from_data(&self, state: &State) -> u64 {
+        let reserve = reserve(self.size);
+        let needed = if self.devices.layout.is_raw() { state.layers.mem_bytes() + reserve / 4 } else { 0 };
+        if needed <= reserve {
+            return reserve;
+        }
+        let db = self.devices.layout.db_space();
+        needed.saturating_sub(db.size.saturating_sub(db.used)).max(reserve)
     }
 
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into

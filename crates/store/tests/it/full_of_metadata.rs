@@ -208,7 +208,9 @@ fn data_leaves_space_for_the_rows_that_wait_for_a_checkpoint() {
     let submit = |txn: Transaction| store.submit(0, &txn);
     submit(first_txn()).unwrap();
     (0..16).for_each(|n| submit(log_of(n, 3000, &mut rng)).unwrap());
-    let refusal = (1000..).find_map(|n| submit(Transaction { ops: vec![write(object(n), 1 << 20)] }).err());
+    let put = |n| submit(Transaction { ops: vec![write(object(n), 1 << 20)] });
+    (1000..).take_while(|_| store.statfs().available > MIB).for_each(|n| put(n).expect("it was said to fit"));
+    let refusal = (2000..).find_map(|n| put(n).err());
     assert!(matches!(refusal, Some(store::SubmitError::NoSpace { .. })), "{refusal:?}");
     store.close().unwrap();
     check(&disk);
