@@ -590,8 +590,13 @@ impl SimDisk {
 
     /// The disk after a power failure. `random(n)` returns a number below `n`.
     pub fn crash(&self, lost: CrashLoss, random: &mut dyn FnMut(u64) -> u64) -> Self {
-        let cut = random(locked(&self.faults).ops + 1);
-        let contents = [&self.block, &self.wal, &self.kv].map(|device| device.after_crash(lost, cut, random));
+        let (devices, ops) = ([&self.block, &self.wal, &self.kv], locked(&self.faults).ops);
+        // Just before one of the writes that are not synced, or after all of them.
+        let times =
+            devices.map(|device| locked(&device.inner).unsynced.iter().map(|(when, ..)| *when).collect::<Vec<_>>());
+        let cuts = Vec::from_iter(BTreeSet::from_iter(times.into_iter().flatten().chain([ops + 1])));
+        let cut = cuts[random(cuts.len() as u64) as usize];
+        let contents = devices.map(|device| device.after_crash(lost, cut, random));
         let used = contents.iter().map(|content| (content.pages.len() * PAGE) as u64).sum();
         let space = self.space.as_ref().map(|space| space.after_crash(used));
         Self { raw: self.raw.clone(), ..Self::with(space, contents) }

@@ -148,6 +148,15 @@ fn value(rng: &mut Rng, max: u64) -> Bytes {
     (0..n).map(|i| fill.wrapping_add(i as u8)).collect()
 }
 
+/// No two blocks are alike. It shrinks to nearly nothing, to a bit more than half, or not at all.
+fn data(rng: &mut Rng, max: u64) -> Bytes {
+    let (len, mut own) = (rng.below(max) as usize, Rng(rng.next()));
+    let (mut data, step) = (vec![b'.'; len.next_multiple_of(8)], [1024, 1024, 16, 8][own.below(4) as usize]);
+    data.chunks_mut(step).for_each(|part| part[..8].copy_from_slice(&own.next().to_le_bytes()));
+    data.truncate(len);
+    data.into()
+}
+
 /// Most of these differ so little that the store keeps one as a patch of another.
 fn large_attribute(rng: &mut Rng) -> Bytes {
     let mut common = Rng(rng.below(8) / 7);
@@ -195,7 +204,7 @@ pub fn op(rng: &mut Rng) -> TxOp {
         1 => TxOp::Create { coll, oid },
         2..12 => {
             let len = length(rng);
-            TxOp::Write { coll, oid, off: offset(rng), data: value(rng, len), fadvise: 0 }
+            TxOp::Write { coll, oid, off: offset(rng), data: data(rng, len), fadvise: 0 }
         }
         12..15 => TxOp::Zero { coll, oid, off: offset(rng), len: length(rng) },
         15..18 => TxOp::Truncate { coll, oid, size: offset(rng) },
@@ -251,6 +260,10 @@ pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, os
         for oid in s.list(coll, &GHObject::min(), usize::MAX)?.0 {
             let size = s.stat(coll, &oid)?.expect("listed").size;
             let data = s.read(coll, &oid, 0, u64::MAX)?.expect("listed");
+            for (off, len) in [(size / 3, 100), (size / 2 / 4096 * 4096, 8192)] {
+                let part = data.slice(off as usize..data.len().min((off + len) as usize));
+                assert!(s.read(coll, &oid, off, len)?.expect("listed") == part, "{oid}: {len} bytes at {off}");
+            }
             let extents = s.extents(coll, &oid, 0, u64::MAX)?;
             let (attrs, header) = (s.attrs(coll, &oid)?, s.omap_header(coll, &oid)?);
             // As in the listings that were recorded with older stores.
