@@ -214,7 +214,13 @@ impl SimClient {
     fn content(&mut self, mix: &Mix) -> Bytes {
         let max = if self.rng.percent(3) { mix.bytes * 30 } else { mix.bytes };
         let len = self.rng.below(max) as usize + 1;
-        self.unique().iter().copied().cycle().take(len.max(12)).collect()
+        self.unique_of(len.max(12))
+    }
+
+    /// The same in any length. Its period is a prime, so that blocks in the wrong place do not look alike.
+    fn unique_of(&mut self, len: usize) -> Bytes {
+        let period: Vec<u8> = self.unique().iter().copied().cycle().take(251).collect();
+        period.into_iter().cycle().take(len).collect()
     }
 
     fn key(&mut self) -> String {
@@ -222,7 +228,7 @@ impl SimClient {
     }
 
     fn filling_write(&mut self, mix: &Mix) -> Action {
-        let content = self.unique().iter().copied().cycle().take(mix.bytes as usize).collect();
+        let content = self.unique_of(mix.bytes as usize);
         if mix.fills_metadata == 0 || !self.rng.percent(mix.fills_metadata) {
             return Action::WriteFull(content);
         }

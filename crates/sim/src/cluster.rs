@@ -22,7 +22,7 @@ pub use self::pools::PoolPlan;
 use crate::client::{Mailbox, Mix, Operator, SharedWork, SimClient, Work};
 use crate::disk::{ModelDisk, SharedWrites, SimStore, StoreDisk};
 use crate::host::{Maker, Simulated};
-use crate::invariants::replicas;
+use crate::invariants::{clones, replicas};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use crate::world::{HostId, World};
@@ -548,6 +548,7 @@ impl Cluster {
                 for osd in &acting[1..] {
                     let (one, other) = (self.osds[acting[0] as usize], self.osds[*osd as usize]);
                     replicas::compare(&self.world, SpgId::from(pg), one, other);
+                    clones::check_copy(&self.world, other, pg.into());
                 }
             }
         }

@@ -112,7 +112,8 @@ fn check_sent_order(events: &[&Event]) -> Result<(), String> {
     Ok(())
 }
 
-/// The search gives up after this many steps, and considers the history valid.
+/// The search gives up after this many steps, and considers the history invalid: a valid one needs few guesses, but an invalid
+/// one takes all orders of its unknown writes.
 const STEPS_MAX: usize = 200_000;
 
 /// The search for a valid order of one object's operations.
@@ -167,7 +168,7 @@ impl<'a> Search<'a> {
         while let Some(mut attempt) = stack.pop() {
             self.steps += 1;
             if self.steps > STEPS_MAX {
-                return Ok(());
+                return Err(format!("the search gave up after {STEPS_MAX} steps; {}", self.report()));
             }
             if self.advance(&mut attempt) {
                 return Ok(());
@@ -351,6 +352,18 @@ mod tests {
             shown.iter().for_each(|text| read(&mut h, sees(text)));
             assert!(h.check().is_err(), "{shown:?}");
         }
+    }
+
+    #[test]
+    fn a_lost_write_is_found_among_more_unknown_ones_than_can_be_tried() {
+        let mut h = History::default();
+        for text in ["1", "2", "3", "4", "5", "6", "7", "8", "9"] {
+            h.begins(ZERO, 1, "o", append(text));
+        }
+        let id = h.begins(ZERO, 0, "o", append("a"));
+        h.ends(id, Answer::Ok, 1);
+        read(&mut h, sees(""));
+        assert!(h.check().is_err_and(|why| why.contains("gave up")));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use types::{GHObject, HObject, ObjectInfo, SnapId, SnapSet, SpgId};
 use super::Invariant;
 use crate::world::{HostId, World};
 
-/// Checks each clean PG on every member after each change.
+/// Checks each clean PG on its primary after each change.
 #[derive(Debug, Default)]
 pub(super) struct Clones {
     checked: BTreeMap<(HostId, SpgId), (types::Epoch, types::EVersion)>,
@@ -30,6 +30,11 @@ impl Invariant for Clones {
             }
         }
     }
+}
+
+/// Panics if the clones in a copy of a PG are inconsistent.
+pub fn check_copy(world: &World, host: HostId, id: SpgId) {
+    check(world, host, id, &index_of(world, host));
 }
 
 /// Panics if the statistics of a clean PG are wrong. After a split they are estimates until the next scrub; such PGs

@@ -1,5 +1,5 @@
 //! A write is only acknowledged when it is durable: by a replica when it is durable there, by the primary when it is
-//! durable on the whole acting set.
+//! durable on the whole acting set. The real store cannot say what is durable, so runs with it rely on their power failures.
 
 use denc::ByteStr;
 use messages::Body;

@@ -1,5 +1,4 @@
-//! The replicas of a clean PG are identical: objects, data, attributes (including the object's info), omap, and the end
-//! of the log.
+//! The replicas of a clean PG are identical: objects, data, attributes (including the object's info) and omap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
