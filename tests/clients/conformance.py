@@ -128,7 +128,7 @@ def main():
     a = ap.parse_args()
     out = tempfile.mkdtemp(prefix='spirula-conformance-')
     passed, failed = 0, 0
-    with Cluster(a.spirula) as cluster, \
+    with Cluster(a.spirula) if a.suites else contextlib.nullcontext() as cluster, \
             (contextlib.nullcontext() if a.harass is None else Harass(cluster, a.harass)):
         for name in [s for s in a.suites.split(',') if s]:
             same, lines = suite(a.lab, cluster, name, a.jobs, a.timeout, out)

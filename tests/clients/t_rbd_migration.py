@@ -90,7 +90,7 @@ def add(c: Cluster, what: str, image: str = TARGET) -> dict[str, Any]:
 
 
 def tasks(c: Cluster) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = json.loads(c.ceph('rbd', 'task', 'list').out)
+    found: list[dict[str, Any]] = c.json('rbd', 'task', 'list')
     return found
 
 

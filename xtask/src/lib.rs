@@ -20,7 +20,7 @@ const USAGE: &str = "\
 cargo xtask TASK
 
     test        run all tests: units, simulations, Debian's unmodified clients, crashes, power failures, fuzzing
-    soak        run what `test` had no time for, and open-ended tests for longer
+    soak        run what `test` had no time for, open-ended tests for longer, and `check`
     check       check formatting, lints, boundaries between crates, and docs, without running anything
     verify      check, then test
     fix         apply formatting and simple lints

@@ -138,6 +138,7 @@ impl Tally {
         if good {
             counts.passed += 1;
             println!("== {name}: ok, {took:.1} s");
+            said.lines().filter_map(repeated_test).for_each(|test| println!("   only at the second attempt: {test}"));
         } else {
             counts.failed.push(name.to_owned());
             let lines: Vec<&str> = said.lines().collect();
@@ -190,4 +191,9 @@ fn test_time(line: &str) -> Option<(f64, String)> {
         None => line.strip_prefix("PASS [")?.split_once("s]")?,
     };
     Some((secs.trim().parse().ok()?, name.trim().to_owned()))
+}
+
+/// The name of a test that `tests/clients/run.py` reports as failed (`failed    1.2 s  module.test`), and then runs again.
+fn repeated_test(line: &str) -> Option<&str> {
+    Some(line.strip_prefix("failed ")?.split_once(" s  ")?.1)
 }

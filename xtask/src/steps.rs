@@ -10,6 +10,12 @@ use crate::{boundaries, features, manual};
 /// Runs all checks that neither change files nor run tests.
 pub fn check() -> Result<bool> {
     let tally = Tally::default();
+    check_into(&tally)?;
+    Ok(tally.finish())
+}
+
+/// As [`check`], as a part of a longer series of steps.
+pub fn check_into(tally: &Tally) -> Result<()> {
     tally.step("format", || run("cargo", &["fmt", "--all", "--check"]));
     tally.step("boundaries", boundaries::check);
     tally.step("features", features::check);
@@ -23,7 +29,7 @@ pub fn check() -> Result<bool> {
         run("cargo", &what)
     });
     tally.step("docs", || run("cargo", &["doc", "--profile", PROFILE, "--workspace", "--no-deps", "--quiet"]));
-    Ok(tally.finish())
+    Ok(())
 }
 
 /// Applies formatting and lints that can be fixed automatically.

@@ -10,6 +10,7 @@ use anyhow::Result;
 use crate::needs::{self, PYTHON};
 use crate::package::build_static;
 use crate::run::{Tally, built, in_background, output, quiet, root, run, run_with, target};
+use crate::steps::check_into;
 
 /// The profile for daily work and for all tests.
 pub const PROFILE: &str = "sweep";
@@ -89,37 +90,46 @@ pub fn test() -> Result<bool> {
     Ok(tally.finish())
 }
 
-/// Runs what `test` had no time for, and more of the open-ended tests.
+/// Runs what `test` had no time for, more of the open-ended tests, and the checks.
 pub fn soak() -> Result<bool> {
     let tally = Tally::default();
     let installed = installed(&tally);
-    if installed {
-        // Both replace the program in cargo's folder, so the build comes last.
-        installable(&tally);
-        tally.step("static program", static_program);
-    }
     if !tally.step("build", build) {
         return Ok(tally.finish());
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| {
-            if !installed {
-                tally.skip("clients, crashes, power cuts, conformance", NOT_INSTALLED);
-                return;
-            }
-            let rest = std::fs::read_to_string(left()).unwrap_or_default();
-            if !rest.is_empty() {
-                tally.step("clients", || clients(&["--only", &rest]));
-            }
-            crashes(&tally, SOAK);
-            file_systems(&tally);
-            conforms(&tally);
-            opens_released(&tally);
+        scope.spawn(|| match installed {
+            true => soak_with_clients(&tally),
+            false => _ = tally.skip("clients, crashes, power cuts, conformance", NOT_INSTALLED),
         });
         in_background();
         computes(&tally, SOAK);
-    });
+        // The last tests with clients mostly wait, which leaves the cores to the compiler.
+        check_into(&tally)
+    })?;
     Ok(tally.finish())
+}
+
+fn soak_with_clients(tally: &Tally) {
+    // Both replace the program in cargo's folder.
+    installable(tally);
+    tally.step("static program", static_program);
+    if !tally.step("build again", build) {
+        return;
+    }
+    let rest = std::fs::read_to_string(left()).unwrap_or_default();
+    if !rest.is_empty() {
+        tally.step("clients", || clients(&["--only", &rest]));
+    }
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            conforms(tally, "drills", &["--suites", ""]);
+            opens_released(tally);
+        });
+        crashes(tally, SOAK);
+        file_systems(tally);
+        conforms(tally, "conformance", &["--drills", ""]);
+    });
 }
 
 /// Installs the program with cargo from a URL, and does with it what the README says.
@@ -181,10 +191,10 @@ fn file_systems(tally: &Tally) {
 }
 
 /// Compares the output of commands with recordings from real Ceph.
-fn conforms(tally: &Tally) {
+fn conforms(tally: &Tally, step: &str, args: &[&str]) {
     match lab() {
-        Some(lab) => tally.step("conformance", || conformance(&lab)),
-        None => tally.skip("conformance", "the lab is not beside this checkout"),
+        Some(lab) => tally.step(step, || conformance(&lab, args)),
+        None => tally.skip(step, "the lab is not beside this checkout"),
     };
 }
 
@@ -200,14 +210,15 @@ fn opens_released(tally: &Tally) {
     };
 }
 
-/// Runs simulations and fuzzing.
+/// Runs simulations and fuzzing, without cargo, which would wait for other builds.
 fn computes(tally: &Tally, shares: Shares) {
+    let [sweep, fuzz] = ["examples/sweep", "examples/spirula-fuzz"].map(|program| built(PROFILE, program));
     let (seconds, from) = (shares.seeds.to_string(), shares.from.to_string());
     for (name, kind) in SCENARIOS.iter().chain(shares.long_scenarios) {
         let kind: &[&str] = if kind.is_empty() { &[] } else { &[*kind, "1"] };
-        tally.step(name, || sim(&[&["--seconds", &seconds, "--from", &from], kind].concat()));
+        tally.step(name, || run(&sweep, &[&["--seconds", &seconds, "--from", &from], kind].concat()));
     }
-    tally.step("fuzzing", || fuzz(&[&shares.fuzz.to_string()]));
+    tally.step("fuzzing", || run(&fuzz, &[&shares.fuzz.to_string()]));
 }
 
 /// Builds the product and the test programs.
@@ -240,9 +251,9 @@ fn lab() -> Option<PathBuf> {
     lab.join("conformance").exists().then_some(lab)
 }
 
-fn conformance(lab: &std::path::Path) -> Result<bool> {
+fn conformance(lab: &std::path::Path, args: &[&str]) -> Result<bool> {
     let (lab, spirula) = (lab.display().to_string(), built(PROFILE, "spirula"));
-    run(PYTHON, &["tests/clients/conformance.py", "--lab", &lab, "--spirula", &spirula])
+    run(PYTHON, &[&["tests/clients/conformance.py", "--lab", &lab, "--spirula", &spirula], args].concat())
 }
 
 /// Runs random scenarios in the simulator.

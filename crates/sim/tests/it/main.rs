@@ -22,3 +22,6 @@ mod seeds;
 mod sharing;
 mod snapshots;
 mod watches;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
