@@ -99,10 +99,12 @@ fn a_slow_read_does_not_return_the_data_of_the_object_that_got_its_blocks() {
     write(&store, 0, 1);
     *block.pause.lock().unwrap() = Some(barrier.clone());
     let reader = store.reader();
-    let read = std::thread::spawn(move || first_page(&reader, 0));
-    barrier.wait();
-    write(&store, 0, 2);
-    write(&store, 1, 3);
-    barrier.wait();
-    assert!(read.join().unwrap() == pages(2)[..4096]);
+    std::thread::scope(|scope| {
+        let read = scope.spawn(move || first_page(&reader, 0));
+        barrier.wait();
+        write(&store, 0, 2);
+        write(&store, 1, 3);
+        barrier.wait();
+        assert!(read.join().unwrap() == pages(2)[..4096]);
+    });
 }
