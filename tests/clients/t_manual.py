@@ -33,7 +33,9 @@ def wait_clean(env: dict[str, str]) -> None:
     """What the next commands ask about may depend on what the last ones have begun, such as a split."""
     states = ['none yet']
     for _ in range(120):
-        pgs = json.loads(run(['ceph', 'status', '-f', 'json'], timeout=30, env=env).text)['pgmap']['pgs_by_state']
+        status = run(['ceph', 'status', '-f', 'json'], timeout=30, env=env)
+        assert status.rc == 0, status
+        pgs = json.loads(status.text)['pgmap']['pgs_by_state']
         states = [pg['state_name'] for pg in pgs]
         if set(states) <= {'active+clean'}:
             return
