@@ -68,7 +68,7 @@ const NOTE: &[u8; 16] = b"found damage in ";
 const MERGED_PER_BYTE: usize = 2;
 /// The same for a group with the oldest run, which is merged to free space.
 const MERGED_PER_BYTE_OLDEST: usize = 4;
-/// A checkpoint may always deal with removed rows of this size. More can wait for [`Writer::tidy`], which holds up no writes.
+/// A checkpoint may always deal with removed rows of this size. More can wait for the small steps of [`Writer::tidy`].
 const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
 /// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
 const UNSYNCED_MAX: usize = 4 << 20;
@@ -463,7 +463,7 @@ struct Writer {
     unmerged: usize,
     /// While it gives back space: what a merge must free to be worth it.
     tidying: Option<u64>,
-    /// It gives back the space of [`Version::dropped`], which takes longer than that has entries.
+    /// Set until the space of [`Version::dropped`] is free: the device is cut only after that list has become empty.
     frees_dropped: bool,
     /// All runs are to be merged as soon as no other merge is in progress.
     is_merge_requested: bool,
