@@ -17,7 +17,7 @@ from ask import Asker
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 #: librados 16 often crashes during the handshake when it pings a monitor, also one of real Ceph.
-PING_TRIES = 10
+PING_TRIES = 20
 #: Timers short enough that a lost OSD is noticed in a second and not in twenty.
 FAST = dict(
     osd_heartbeat_interval=1, osd_heartbeat_grace=6, osd_mon_heartbeat_interval=3, mon_osd_down_out_interval=15,

@@ -34,6 +34,12 @@ def outcomes(folder, suite):
     return {t['test']: t for t in json.load(open(path))['tests']}
 
 
+def has_crashed(outcome, timeout):
+    """Whether the test's process ended without a result. The lab calls that a timeout if the process is not yet gone."""
+    message = outcome.get('message', '')
+    return 'exit code -11' in message or (message.startswith('timed out after') and outcome['secs'] < timeout)
+
+
 def suite(lab, cluster, name, jobs, timeout, out):
     """Runs one suite; gives (equal outcomes, lines of differences)."""
     # Some of the programs leave files where they run.
@@ -60,7 +66,7 @@ def suite(lab, cluster, name, jobs, timeout, out):
         for _ in range(PING_TRIES):
             subprocess.run(base + ['--test', test], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=env, cwd=out)
             got.update(outcomes(out, name))
-            if test != 'ping_monitor' or 'exit code -11' not in got.get(test, {}).get('message', ''):
+            if test != 'ping_monitor' or not has_crashed(got.get(test, {}), timeout):
                 break
     same, lines = 0, []
     for test, want in wanted.items():
