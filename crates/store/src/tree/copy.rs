@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use super::merge::Merge;
+use super::run_builder::RunBuilder;
 use super::segment::tree_key;
 use super::version::{Run, Version};
-use super::{RunBuilder, TreeBase, unwritable};
+use super::{TreeBase, unwritable};
 use crate::bitmap::Bitmap;
 use crate::device::BlockDevice;
 use crate::kv::{KvBase, KvError, Mark, Rows, Table, Wait};
@@ -43,17 +44,13 @@ impl TreeBase {
             }
         };
         let mut writer = base.lock();
-        let mut builder = RunBuilder { run, ..RunBuilder::compressing() };
+        let mut builder = RunBuilder::continuing(run);
         for (count, row) in (kept + 1..).zip(rows) {
             let (key, value) = row?;
             builder.push(&mut writer, &key, Some(&value))?;
             if count.is_multiple_of(ROWS_PER_COMMIT) {
-                builder.end_segment(&mut writer)?;
-                writer.commit(Version {
-                    mark: Mark::first(),
-                    runs: vec![builder.run.clone()],
-                    ..Version::default()
-                })?;
+                let runs = vec![builder.flush(&mut writer)?];
+                writer.commit(Version { mark: Mark::first(), runs, ..Version::default() })?;
                 writer.reclaim(&base.cache).map_err(unwritable)?;
                 progress(count);
             }

@@ -11,8 +11,9 @@ use super::cache::BlockCache;
 use super::cells::Blob;
 use super::dropped::Dropped;
 use super::segment::{SEGMENT_BYTES, Segment};
+use super::unwritable;
 use super::version::Version;
-use super::{Writer, unwritable};
+use super::writer::Writer;
 use crate::kv::{KvError, Table};
 
 /// What a step merges or moves, like a checkpoint of this size. Real ones wait for it.

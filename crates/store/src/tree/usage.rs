@@ -10,12 +10,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 
-use super::Writer;
 use super::cells::Blob;
 use super::merge::Merge;
 use super::segment::Reading;
 use super::storage::Storage;
 use super::version::Version;
+use super::writer::Writer;
 use crate::alloc::Run;
 use crate::bitmap::{Bitmap, PAGE, PAGE_BYTES};
 use crate::crc::crc32c;

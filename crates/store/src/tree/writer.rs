@@ -1,0 +1,284 @@
+//! The commits of a tree: a run for each checkpoint, the next steps of the merges, a manifest and a header.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use super::cache::BlockCache;
+use super::cells::{Blob, CELL, Cells};
+use super::dropped::Dropped;
+use super::merge::Merge;
+use super::run_builder::RunBuilder;
+use super::segment::{SEGMENT_BYTES, Segment};
+use super::storage::Storage;
+use super::version::{Older, Phase, Run, Slice, Version};
+use super::{SLOT, encode_header, unwritable};
+use crate::bitmap::Bitmap;
+use crate::crc::crc32c;
+use crate::kv::{KvError, Mark, Table};
+use crate::overlay::Overlay;
+use crate::space::Space;
+
+/// How much is merged for each byte that a commit adds, in each group of runs. Twice as much as is needed, but no more, or
+/// commits take long when there are many groups.
+const MERGED_PER_BYTE: usize = 2;
+/// The same for a group with the oldest run, which is merged to free space.
+const MERGED_PER_BYTE_OLDEST: usize = 4;
+/// A checkpoint may always deal with removed rows of this size. More can wait for the small steps of [`Writer::tidy`].
+const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
+/// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
+const UNSYNCED_MAX: usize = 4 << 20;
+/// The device is cut when more than this is free at its end, and more than a quarter of it.
+const FREE_END_MAX: u64 = 16 << 20;
+
+/// What only commits need.
+pub struct Writer {
+    pub storage: Arc<Storage>,
+    pub cells: Cells,
+    /// How much was written since the last sync.
+    unsynced: usize,
+    /// As of the last commit.
+    pub durable: Arc<Version>,
+    /// Where its manifest is, and the checksum.
+    pub manifest: Option<(Blob, u32)>,
+    /// Segments that the last commit does not have any more. Readers may.
+    pub retired: Vec<Arc<Segment>>,
+    /// Other space that it does not need.
+    pub free: Vec<Blob>,
+    /// Bytes of removed rows for which the merges have not yet been continued.
+    pub unmerged: usize,
+    /// While it gives back space: what a merge must free to be worth it.
+    pub tidying: Option<u64>,
+    /// Set until the space of [`Version::dropped`] is free: the device is cut only after that list has become empty.
+    pub frees_dropped: bool,
+    /// All runs are to be merged as soon as no other merge is in progress.
+    pub is_merge_requested: bool,
+}
+
+impl Writer {
+    pub fn new(storage: Arc<Storage>, cells: Cells, durable: Arc<Version>, manifest: Option<(Blob, u32)>) -> Self {
+        Self {
+            storage,
+            cells,
+            unsynced: 0,
+            durable,
+            manifest,
+            retired: Vec::new(),
+            free: Vec::new(),
+            unmerged: 0,
+            tidying: None,
+            frees_dropped: false,
+            is_merge_requested: false,
+        }
+    }
+
+    /// Frees what neither the last commit nor a reader needs.
+    pub fn reclaim(&mut self, cache: &BlockCache) -> io::Result<()> {
+        let (gone, kept) = std::mem::take(&mut self.retired).into_iter().partition(|s| Arc::strong_count(s) == 1);
+        self.retired = kept;
+        for segment in Vec::into_iter(gone) {
+            segment.remove_from(cache);
+            self.cells.free(segment.blob);
+        }
+        self.free.drain(..).for_each(|blob| self.cells.free(blob));
+        let (end, len) = (self.cells.end(), self.storage.device().len());
+        if len > end + FREE_END_MAX.max(len / 4) {
+            self.set_len(end)?;
+        }
+        Ok(())
+    }
+
+    /// A raw device has the space back only after the sync.
+    pub fn set_len(&self, len: u64) -> io::Result<()> {
+        self.storage.device().set_len(len)?;
+        self.storage.device().sync()
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> Result<Blob, KvError> {
+        let blob = self.cells.alloc(bytes.len() as u64);
+        for (at, part) in (u64::from(blob.cell) * CELL..).step_by(UNSYNCED_MAX).zip(bytes.chunks(UNSYNCED_MAX)) {
+            self.storage.device().write_at(at, part).map_err(unwritable)?;
+            self.unsynced += part.len();
+            if self.unsynced >= UNSYNCED_MAX {
+                self.unsynced = 0;
+                self.storage.device().sync().map_err(unwritable)?;
+            }
+        }
+        Ok(blob)
+    }
+
+    pub fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
+        let mut next = Version { mark, ..Version::clone(&self.durable) };
+        let added = self.run_of(changes, &mut next.dropped)?;
+        // What is removed counts with its size, or a device that was full of metadata would stay full when all of it was
+        // removed: only merges give the space back, and nothing would continue them.
+        self.unmerged += next.removed_by(&added) as usize;
+        let bytes = added.bytes() as usize;
+        if bytes > 0 {
+            next.runs.insert(0, added);
+        }
+        next.start_merges();
+        let removed = self.unmerged.min(bytes.max(REMOVED_AT_ONCE));
+        self.merge(&mut next, bytes + removed)?;
+        self.unmerged = if next.is_merging() { self.unmerged - removed } else { 0 };
+        next.usage.add(changes);
+        self.limit_usage_changes(&mut next)?;
+        self.commit(next)
+    }
+
+    /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows, or
+    /// if they are so large that merging all runs is worth it.
+    fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<Run, KvError> {
+        let mut run = RunBuilder::default();
+        let (storage, before) = (self.storage.clone(), self.durable.clone());
+        let mut older = Older::new(&storage, before.clone(), 0);
+        // No row is read twice, but neighbours may be in the same block.
+        let cache = BlockCache::new(SEGMENT_BYTES);
+        let large = before.gain_worth_a_merge().max(REMOVED_AT_ONCE as u64);
+        let mut key = Vec::new();
+        for table in Table::ALL {
+            let is_large = |id: &u64| table == Table::Omap && before.omap_bytes_at_least(*id) > large;
+            let (large_omaps, others): (Vec<_>, Vec<_>) = changes.drops(table).partition(is_large);
+            left_out.extend(large_omaps);
+            let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, others);
+            dropped.limit_to(self.room_to_merge() / 2);
+            let mut gone = dropped.next()?;
+            for (row, value) in changes.sorted_rows(table) {
+                key.clear();
+                key.push(table as u8);
+                key.extend_from_slice(row);
+                while let Some(next) = gone.take_if(|next| *next <= key) {
+                    if next < key {
+                        self.push_removal(&mut run, &next, &mut dropped)?;
+                    }
+                    gone = dropped.next()?;
+                }
+                // Much is removed soon after it was written, log entries above all.
+                if value.is_some() || older.may_have(&key)? {
+                    run.push(self, &key, value)?;
+                }
+            }
+            while let Some(next) = gone {
+                self.push_removal(&mut run, &next, &mut dropped)?;
+                gone = dropped.next()?;
+            }
+            left_out.extend(dropped.left_out());
+        }
+        run.finish(self)
+    }
+
+    /// Continues all merges, after a run of this size was added.
+    pub fn merge(&mut self, version: &mut Version, added: usize) -> Result<(), KvError> {
+        let mut at = version.runs.len();
+        while at > 0 {
+            at -= 1;
+            if version.runs[at].phase == Phase::Growing && self.has_room_to_merge() {
+                let is_oldest = at + 1 == version.runs.len();
+                let bytes = added * if is_oldest { MERGED_PER_BYTE_OLDEST } else { MERGED_PER_BYTE };
+                at = self.merge_into(version, at, bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// How much a merge may write. What it replaces is free only after the commit, and that must not fail: the replay of
+    /// the log would fail, too. Half is left for gaps, and for what the commit writes.
+    pub fn room_to_merge(&self) -> usize {
+        let Some(room) = self.storage.device().room_to_grow() else { return usize::MAX };
+        ((room + self.storage.device().allocated().saturating_sub(self.cells.used())) / 2) as usize
+    }
+
+    /// With less, a merge would take what the next checkpoint needs.
+    pub fn has_room_to_merge(&self) -> bool {
+        self.room_to_merge() as u64 >= 4 * CELL
+    }
+
+    /// [`Self::room_to_merge`] again if the last row has ended a segment, since data may have taken space meanwhile.
+    fn room_after_segment(&self, run: &RunBuilder) -> usize {
+        match run.is_between_segments() {
+            true if self.has_room_to_merge() => self.room_to_merge(),
+            true => 0,
+            false => usize::MAX,
+        }
+    }
+
+    /// Marks a row of a dropped number as removed.
+    fn push_removal(&mut self, run: &mut RunBuilder, key: &[u8], dropped: &mut Dropped) -> Result<(), KvError> {
+        run.push(self, key, None)?;
+        dropped.limit_to(self.room_after_segment(run) / 2);
+        Ok(())
+    }
+
+    /// Moves rows to a growing run from those before it; returns where these begin.
+    fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<usize, KvError> {
+        let before = version.runs[..growing].iter().rposition(|run| run.phase != Phase::Merging);
+        let first = before.map_or(0, |i| i + 1);
+        let (storage, current) = (self.storage.clone(), Arc::new(version.clone()));
+        let mut older = Older::new(&storage, current.clone(), growing + 1);
+        let mut rows = Merge::new(&storage, current.clone(), first..growing)?;
+        let mut run = RunBuilder::compressing();
+        // The last key that was merged, if there are more.
+        let mut last = None;
+        let mut room = self.room_to_merge();
+        while rows.next()? {
+            // If nothing older has the key, nobody must be told that it was removed.
+            if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
+                run.push(self, rows.key(), rows.value())?;
+                room = room.saturating_sub(rows.key().len() + rows.value().map_or(0, <[u8]>::len));
+                room = room.min(self.room_after_segment(&run));
+            }
+            // If nothing but removed rows follows, a segment may never become full.
+            let enough = if run.is_between_segments() { bytes } else { 2 * bytes + 4 * SEGMENT_BYTES };
+            if rows.passed >= enough || room == 0 {
+                last = Some(rows.key().into());
+                break;
+            }
+        }
+        drop(rows);
+        version.runs[growing].slices.extend(run.finish(self)?.slices);
+        let inputs = version.runs.drain(first..growing).collect::<Vec<_>>();
+        let Some(last) = last else {
+            self.retire(inputs.into_iter().flat_map(|run| run.slices));
+            version.runs[first].phase = Phase::Complete;
+            if version.runs[first].slices.is_empty() {
+                version.runs.remove(first);
+            }
+            return Ok(first);
+        };
+        for (i, mut run) in inputs.into_iter().enumerate() {
+            self.retire(run.remove_merged(&last).into_iter());
+            version.runs.insert(first + i, run);
+        }
+        Ok(first)
+    }
+
+    fn retire(&mut self, slices: impl Iterator<Item = Slice>) {
+        self.retired.extend(slices.map(|slice| slice.segment));
+    }
+
+    /// Commits, with new images of the blocks in use.
+    pub fn commit_usage(&mut self, mut version: Version, used: &Bitmap, space: &Space) -> Result<(), KvError> {
+        self.replace_usage(&mut version.usage, used)?;
+        version.usage.space = space.clone();
+        self.commit(version)
+    }
+
+    pub fn commit(&mut self, mut version: Version) -> Result<(), KvError> {
+        version.number = self.durable.number + 1;
+        let manifest = denc::to_bytes(&version, 0);
+        let blob = self.write(&manifest)?;
+        self.storage.device().sync().map_err(unwritable)?;
+        self.unsynced = 0;
+        self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
+        self.durable = Arc::new(version);
+        self.write_header()
+    }
+
+    /// Makes the present state the one that is found after a crash.
+    pub fn write_header(&mut self) -> Result<(), KvError> {
+        let Some((manifest, crc)) = self.manifest else { return Ok(()) };
+        let number = self.durable.number;
+        self.storage.device().write_at(number % 2 * SLOT, &encode_header(number, manifest, crc)).map_err(unwritable)?;
+        self.storage.device().sync().map_err(unwritable)
+    }
+}
