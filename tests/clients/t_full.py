@@ -223,7 +223,7 @@ def an_osd_without_space_for_the_logs_of_its_pgs_keeps_running(t):
         folder, device = os.path.join(c.dir, 'osd.2'), os.path.join(c.folder, 'device')
         shutil.rmtree(os.path.join(folder, 'store'))
         with open(device, 'wb') as f:
-            f.truncate(128 << 20)
+            f.truncate(64 << 20)
         c.run(c.binary, 'store', 'mkfs', '--dir', folder, '--block', device)
         c.ask('osd', 'in', '2')
         c.ask('osd', 'pool', 'set', 'p', 'size', '3')
