@@ -113,6 +113,12 @@ impl Cells {
         Blob { cell: u32::try_from(start).expect("256 TiB of metadata are out of reach"), len }
     }
 
+    /// The size of the largest gap, on a device that may become this long.
+    pub fn largest_gap(&self, device_len: u64) -> u64 {
+        let longest = self.0[..(self.end() / CELL) as usize].split(|used| *used).map(<[bool]>::len).max();
+        (longest.unwrap_or(0) as u64 * CELL).max(device_len.saturating_sub(self.end()))
+    }
+
     /// The bytes of all cells in use.
     pub fn used(&self) -> u64 {
         self.0.iter().filter(|used| **used).count() as u64 * CELL

@@ -70,10 +70,15 @@ pub struct Filter(Box<[Line]>);
 
 impl Filter {
     pub fn new(keys: &[KeyHash]) -> Self {
-        let count = (keys.len() * BITS_PER_KEY).div_ceil(8 * LINE_BYTES).max(1);
+        let count = Self::len_for(keys.len()) / LINE_BYTES;
         let mut lines = vec![Line::default(); count];
         keys.iter().for_each(|key| key.set_bits(&mut lines[key.line(count)]));
         Self(lines.into())
+    }
+
+    /// The size of a filter of so many keys.
+    pub fn len_for(keys: usize) -> usize {
+        (keys * BITS_PER_KEY).div_ceil(8 * LINE_BYTES).max(1) * LINE_BYTES
     }
 
     /// `None` if this cannot be a filter.

@@ -15,19 +15,28 @@ use crate::key::common_len;
 
 /// Collects the index of a new segment.
 #[derive(Debug, Default)]
-pub struct IndexBuilder(Vec<(Bytes, BlockEnd)>);
+pub struct IndexBuilder {
+    blocks: Vec<(Bytes, BlockEnd)>,
+    key_bytes: usize,
+}
 
 impl IndexBuilder {
     /// Adds a block that begins where the last one ends.
     pub fn push(&mut self, key: &[u8], end: u32, crc: u32, plain_len: u32) {
-        self.0.push((Bytes::copy_from_slice(key), BlockEnd { end, crc, plain_len }));
+        self.blocks.push((Bytes::copy_from_slice(key), BlockEnd { end, crc, plain_len }));
+        self.key_bytes += key.len();
+    }
+
+    /// What [`Self::encode`] would add to the filter after one more block, with a key of this length.
+    pub fn len_with(&self, key_len: usize) -> usize {
+        8 + 16 * (self.blocks.len() + 1) + self.key_bytes + key_len
     }
 
     pub fn encode(self, filter: &Filter) -> Bytes {
         let mut e = Encoder::new(0);
         e.blob(&filter.to_bytes());
-        e.u32(self.0.len() as u32);
-        for (key, BlockEnd { end, crc, plain_len }) in self.0 {
+        e.u32(self.blocks.len() as u32);
+        for (key, BlockEnd { end, crc, plain_len }) in self.blocks {
             e.blob(&key);
             [end, crc, plain_len].into_iter().for_each(|n| e.u32(n));
         }

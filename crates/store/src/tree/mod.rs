@@ -377,7 +377,7 @@ impl KvBase for TreeBase {
     }
 
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {
-        used.encoded_len() <= self.lock().room_to_merge()
+        used.encoded_len() <= self.lock().room_for_images()
     }
 
     fn set_usage(&self, used: &Bitmap, space: &Space) -> Result<(), KvError> {

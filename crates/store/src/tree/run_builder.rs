@@ -1,7 +1,8 @@
-//! Writes rows to as many segments as they need.
+//! Writes rows to as many segments as they need. On a full device, each ends before it is too large for the gaps.
 
 use std::sync::Arc;
 
+use super::cells::CELL;
 use super::segment::{Builder, Segment};
 use super::version::{Run, Slice};
 use super::writer::Writer;
@@ -10,7 +11,11 @@ use crate::kv::KvError;
 #[derive(Default)]
 pub struct RunBuilder {
     segment: Builder,
+    /// How much space there is for that segment; 0 before it has begun.
+    len_max: u64,
     run: Run,
+    /// [`Writer::room_to_merge`] after the last segment, since data may have taken space meanwhile.
+    room_left: Option<usize>,
 }
 
 impl RunBuilder {
@@ -23,9 +28,22 @@ impl RunBuilder {
         Self { run, ..Self::compressing() }
     }
 
+    /// Begins a new segment if the present one has no space for a row; `false` if the new one has none either.
+    pub fn make_room(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<bool, KvError> {
+        if self.segment.len_with(key, value) <= self.len_max {
+            return Ok(true);
+        }
+        self.end_segment(writer)?;
+        self.len_max = writer.room_in_one_piece();
+        Ok(self.segment.len_with(key, value) <= self.len_max)
+    }
+
+    /// Adds a row even if there seems to be no space: a checkpoint cannot leave any out.
     pub fn push(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<(), KvError> {
+        self.make_room(writer, key, value)?;
+        self.len_max = self.len_max.max(CELL);
         self.segment.push(key, value);
-        if self.segment.is_full() { self.end_segment(writer) } else { Ok(()) }
+        if self.segment.is_full(writer.segment_bytes) { self.end_segment(writer) } else { Ok(()) }
     }
 
     /// Writes all rows so far, and returns their run. More may follow.
@@ -38,10 +56,17 @@ impl RunBuilder {
         self.segment.is_empty()
     }
 
+    /// No more than this may be added of rows that can as well wait.
+    pub fn room_left(&self) -> usize {
+        self.room_left.unwrap_or(usize::MAX)
+    }
+
     fn end_segment(&mut self, writer: &mut Writer) -> Result<(), KvError> {
         if !self.segment.is_empty() {
             let (blob, described) = self.segment.finish(|bytes| writer.write(bytes))?;
             self.run.slices.push(Slice { segment: Arc::new(Segment::new(blob, described)), after: None });
+            self.room_left = Some(if writer.has_room_to_merge() { writer.room_to_merge() } else { 0 });
+            self.len_max = 0;
         }
         Ok(())
     }

@@ -29,6 +29,8 @@ use crate::kv::{KvError, Table, Wait};
 pub const SEGMENT_BYTES: usize = if cfg!(test) { 6 << 10 } else { 2 << 20 };
 /// A block ends with the first row that reaches this.
 const BLOCK_BYTES: usize = if cfg!(test) { 500 } else { 8 << 10 };
+/// The most that the three numbers of a row take.
+const ROW_NUMBERS_MAX: usize = 15;
 /// Bytes of a key that all rows of an object or omap number have in common: the table and the number.
 const NUMBERED: usize = 9;
 
@@ -159,9 +161,16 @@ impl Builder {
         self.block_start = self.out.len();
     }
 
+    /// The most that the segment would take if it ended with this row.
+    pub fn len_with(&self, key: &[u8], value: Option<&[u8]>) -> u64 {
+        let row = ROW_NUMBERS_MAX + key.len() + value.map_or(0, <[u8]>::len);
+        let tail = Filter::len_for(self.hashes.len() + 2) + self.index.len_with(self.block_key.len().max(key.len()));
+        (self.out.len() + row + tail) as u64
+    }
+
     /// Whether it is as large as a segment should be. Rows that compress well must fit into memory as well.
-    pub fn is_full(&self) -> bool {
-        self.out.len() >= SEGMENT_BYTES || self.plain >= 4 * SEGMENT_BYTES
+    pub fn is_full(&self, segment_bytes: usize) -> bool {
+        self.out.len() >= segment_bytes || self.plain >= 4 * segment_bytes
     }
 
     /// Ends the segment: passes its bytes to `write`, which chooses their place, and returns what describes them.
@@ -176,6 +185,7 @@ impl Builder {
         let written = write(&self.out)?;
         self.out.clear();
         self.last.clear();
+        self.block_key.clear();
         self.hashes.clear();
         (self.counts, self.block_start, self.plain) = Default::default();
         Ok((written, described))

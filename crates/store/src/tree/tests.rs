@@ -380,6 +380,74 @@ fn merges_and_removals_end_early_if_data_takes_the_space_meanwhile() {
     }
 }
 
+/// A tree that cannot grow, and has this many gaps of so many cells.
+fn with_gaps(disk: &SimDisk, gaps: u64, cells: u64) -> TreeBase {
+    TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    let len = disk.kv.len().next_multiple_of(CELL);
+    let len_max = len + gaps * (cells + 1) * CELL;
+    disk.kv.set_len(len_max).unwrap();
+    let device = Contested { below: disk.kv.clone(), len_max, len_before: 0 };
+    let base = TreeBase::open(Arc::new(device), 10_000).unwrap();
+    let mut writer = base.lock();
+    while writer.cells.find(CELL).end() <= len {
+        writer.cells.alloc(CELL);
+    }
+    for gap in 1..=gaps {
+        assert!(writer.cells.claim(Blob { cell: (len / CELL + gap * (cells + 1) - 1) as u32, len: CELL }));
+    }
+    writer.segment_bytes = 16 * CELL as usize;
+    drop(writer);
+    base
+}
+
+/// Rows of this size that cannot be compressed.
+fn random_rows(rng: &mut Rng, model: &mut Model, rows: usize, bytes: usize) -> Overlay {
+    let mut overlay = Overlay::default();
+    for _ in 0..rows {
+        let [key, value] = [30, bytes].map(|len| (0..len).map(|_| rng.below(256) as u8).collect::<Vec<_>>());
+        overlay.set(Table::Object, &key, Some(&value));
+        model.insert((Table::Object, key), value.into());
+    }
+    overlay
+}
+
+#[test]
+fn on_a_full_disk_segments_are_as_small_as_the_gaps() {
+    for (rows_of_a_run, bytes) in [(10_000, 0), (300, 1000), (6, 50_000)] {
+        let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+        let base = with_gaps(&disk, 100, 4);
+        // The eighth run of this size begins a merge.
+        for _ in 0..8 {
+            base.apply(&random_rows(&mut rng, &mut model, rows_of_a_run, bytes), Mark::first()).unwrap();
+        }
+        base.refresh().unwrap();
+        base.request_compaction();
+        while base.tidy(None).unwrap() {
+            base.refresh().unwrap();
+        }
+        assert!(rows(&base) == model && base.visible().version.runs.len() == 1, "rows of {bytes} bytes");
+    }
+}
+
+#[test]
+fn a_merge_waits_if_its_next_row_fits_into_no_gap() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    for (rows, bytes) in [(100, 100), (1, 5 * CELL as usize), (100, 100)] {
+        base.apply(&random_rows(&mut rng, &mut model, rows, bytes), Mark::first()).unwrap();
+    }
+    let runs_after_compaction = |base: TreeBase| {
+        base.request_compaction();
+        assert!((0..100).any(|_| !base.tidy(None).unwrap()), "it tries again and again");
+        base.apply(&Overlay::default(), Mark::first()).unwrap();
+        base.refresh().unwrap();
+        assert!(rows(&base) == model);
+        base.visible().version.runs.len()
+    };
+    assert!(runs_after_compaction(with_gaps(&disk, 50, 4)) > 1);
+    assert_eq!(runs_after_compaction(TreeBase::open(disk.kv.clone(), 10_000).unwrap()), 1);
+}
+
 #[test]
 fn a_bad_sector_in_the_first_pages_keeps_no_tree_closed() {
     let disk = SimDisk::new();

@@ -42,12 +42,11 @@ impl Writer {
 
     /// Takes a step of the merges that checkpoints have left undone; `false` if there is none.
     fn continue_merges(&mut self) -> Result<bool, KvError> {
-        if self.unmerged == 0 || !self.durable.is_merging() || !self.has_room_to_merge() {
+        let mut next = Version::clone(&self.durable);
+        if self.unmerged == 0 || !self.merge(&mut next, STEP_BYTES)? {
             self.unmerged = 0;
             return Ok(false);
         }
-        let mut next = Version::clone(&self.durable);
-        self.merge(&mut next, STEP_BYTES)?;
         self.unmerged = self.unmerged.saturating_sub(STEP_BYTES);
         self.commit(next).map(|()| true)
     }
@@ -63,13 +62,8 @@ impl Writer {
         let is_worth_it = gain_min.is_some_and(|bytes| next.is_worth_merging(bytes.max(STEP_BYTES as u64)));
         let cut_min = gain_min.filter(|_| !self.frees_dropped).unwrap_or(0).max(STEP_BYTES as u64);
         let has_gaps = self.is_worth_cutting_to(self.cells.used(), cut_min);
-        if (is_needed || is_worth_it) && self.has_room_to_merge() {
-            if !next.is_merging() {
-                next.start_merge_of_all();
-                self.is_merge_requested = false;
-            }
-            self.merge(&mut next, STEP_BYTES)?;
-        } else if next.dropped == self.durable.dropped && !(has_gaps && self.move_to_front(&mut next)?) {
+        let has_merged = (is_needed || is_worth_it) && self.has_room_to_merge() && self.merge_all(&mut next)?;
+        if !has_merged && next.dropped == self.durable.dropped && !(has_gaps && self.move_to_front(&mut next)?) {
             let end = self.cells.end();
             if self.is_worth_cutting_to(end, cut_min) {
                 self.set_len(end).map_err(unwritable)?;
@@ -77,6 +71,15 @@ impl Writer {
             return Ok(false);
         }
         self.commit(next).map(|()| true)
+    }
+
+    /// Continues the merges, or begins one of all runs; `false` if there is no space for that.
+    fn merge_all(&mut self, version: &mut Version) -> Result<bool, KvError> {
+        if !version.is_merging() {
+            version.start_merge_of_all();
+            self.is_merge_requested = false;
+        }
+        self.merge(version, STEP_BYTES)
     }
 
     /// The dropped omaps of which merges have left any rows.

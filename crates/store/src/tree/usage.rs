@@ -81,16 +81,16 @@ impl Writer {
             let (part, mut used) = (&version.usage.parts[&first], Bitmap::default());
             if let Err(e) = part.load_into(self.storage.device(), &mut used) {
                 // Counting reads all rows, and would be repeated by each checkpoint.
-                if version.usage.blobs().map(|blob| blob.len as usize).sum::<usize>() > self.room_to_merge() {
+                if version.usage.blobs().map(|blob| blob.len as usize).sum::<usize>() > self.room_for_images() {
                     break;
                 }
                 let used = count(&self.storage, &Arc::new(version.clone()), &e)?;
-                if used.encoded_len() <= self.room_to_merge() {
+                if used.encoded_len() <= self.room_for_images() {
                     self.replace_usage(&mut version.usage, &used)?;
                 }
                 break;
             }
-            if used.encoded_len() > self.room_to_merge().max(part.changes.len()) {
+            if used.encoded_len() > self.room_for_images().max(part.changes.len()) {
                 break;
             }
             bytes_left = bytes_left.saturating_sub(used.encoded_len() as u64);

@@ -28,6 +28,8 @@ const MERGED_PER_BYTE_OLDEST: usize = 4;
 const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
 /// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
 const UNSYNCED_MAX: usize = 4 << 20;
+/// How much larger than the last one a manifest is expected to be.
+const MANIFEST_GROWTH: u64 = CELL / 2;
 /// The device is cut when more than this is free at its end, and more than a quarter of it.
 const FREE_END_MAX: u64 = 16 << 20;
 
@@ -35,6 +37,8 @@ const FREE_END_MAX: u64 = 16 << 20;
 pub struct Writer {
     pub storage: Arc<Storage>,
     pub cells: Cells,
+    /// [`SEGMENT_BYTES`], unless a test needs more.
+    pub segment_bytes: usize,
     /// How much was written since the last sync.
     unsynced: usize,
     /// As of the last commit.
@@ -60,6 +64,7 @@ impl Writer {
         Self {
             storage,
             cells,
+            segment_bytes: SEGMENT_BYTES,
             unsynced: 0,
             durable,
             manifest,
@@ -167,18 +172,20 @@ impl Writer {
         run.finish(self)
     }
 
-    /// Continues all merges, after a run of this size was added.
-    pub fn merge(&mut self, version: &mut Version, added: usize) -> Result<(), KvError> {
-        let mut at = version.runs.len();
+    /// Continues all merges, after a run of this size was added; `false` if there is no space to continue any.
+    pub fn merge(&mut self, version: &mut Version, added: usize) -> Result<bool, KvError> {
+        let (mut at, mut has_merged) = (version.runs.len(), false);
         while at > 0 {
             at -= 1;
             if version.runs[at].phase == Phase::Growing && self.has_room_to_merge() {
                 let is_oldest = at + 1 == version.runs.len();
                 let bytes = added * if is_oldest { MERGED_PER_BYTE_OLDEST } else { MERGED_PER_BYTE };
-                at = self.merge_into(version, at, bytes)?;
+                if let Some(first) = self.merge_into(version, at, bytes)? {
+                    (at, has_merged) = (first, true);
+                }
             }
         }
-        Ok(())
+        Ok(has_merged)
     }
 
     /// How much a merge may write. What it replaces is free only after the commit, and that must not fail: the replay of
@@ -193,63 +200,78 @@ impl Writer {
         self.room_to_merge() as u64 >= 4 * CELL
     }
 
-    /// [`Self::room_to_merge`] again if the last row has ended a segment, since data may have taken space meanwhile.
-    fn room_after_segment(&self, run: &RunBuilder) -> usize {
-        match run.is_between_segments() {
-            true if self.has_room_to_merge() => self.room_to_merge(),
-            true => 0,
-            false => usize::MAX,
-        }
+    /// The size of the largest blob that would leave space for the manifest.
+    pub fn room_in_one_piece(&self) -> u64 {
+        let device = self.storage.device();
+        let Some(room) = device.room_to_grow() else { return u64::MAX };
+        let manifest = self.manifest.map_or(0, |(blob, _)| blob.len) + MANIFEST_GROWTH;
+        (self.cells.largest_gap(device.len() + room) / CELL).saturating_sub(manifest.div_ceil(CELL)) * CELL
+    }
+
+    /// How much may be written of the map of used blocks.
+    pub fn room_for_images(&self) -> usize {
+        self.room_to_merge().min(self.room_in_one_piece() as usize)
     }
 
     /// Marks a row of a dropped number as removed.
     fn push_removal(&mut self, run: &mut RunBuilder, key: &[u8], dropped: &mut Dropped) -> Result<(), KvError> {
         run.push(self, key, None)?;
-        dropped.limit_to(self.room_after_segment(run) / 2);
+        dropped.limit_to(run.room_left() / 2);
         Ok(())
     }
 
-    /// Moves rows to a growing run from those before it; returns where these begin.
-    fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<usize, KvError> {
+    /// Moves rows to a growing run from those before it; returns where these begin, or `None` if the first row fits
+    /// nowhere.
+    fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<Option<usize>, KvError> {
         let before = version.runs[..growing].iter().rposition(|run| run.phase != Phase::Merging);
         let first = before.map_or(0, |i| i + 1);
         let (storage, current) = (self.storage.clone(), Arc::new(version.clone()));
         let mut older = Older::new(&storage, current.clone(), growing + 1);
         let mut rows = Merge::new(&storage, current.clone(), first..growing)?;
         let mut run = RunBuilder::compressing();
-        // The last key that was merged, if there are more.
-        let mut last = None;
+        // The last key that was merged.
+        let mut last = Vec::new();
         let mut room = self.room_to_merge();
-        while rows.next()? {
+        let is_complete = loop {
+            if !rows.next()? {
+                break true;
+            }
             // If nothing older has the key, nobody must be told that it was removed.
             if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
+                if !run.make_room(self, rows.key(), rows.value())? {
+                    break false;
+                }
                 run.push(self, rows.key(), rows.value())?;
                 room = room.saturating_sub(rows.key().len() + rows.value().map_or(0, <[u8]>::len));
-                room = room.min(self.room_after_segment(&run));
+                room = room.min(run.room_left());
             }
+            rows.key().clone_into(&mut last);
             // If nothing but removed rows follows, a segment may never become full.
             let enough = if run.is_between_segments() { bytes } else { 2 * bytes + 4 * SEGMENT_BYTES };
             if rows.passed >= enough || room == 0 {
-                last = Some(rows.key().into());
-                break;
+                break false;
             }
-        }
+        };
         drop(rows);
+        if !is_complete && last.is_empty() {
+            return Ok(None);
+        }
         version.runs[growing].slices.extend(run.finish(self)?.slices);
         let inputs = version.runs.drain(first..growing).collect::<Vec<_>>();
-        let Some(last) = last else {
+        if is_complete {
             self.retire(inputs.into_iter().flat_map(|run| run.slices));
             version.runs[first].phase = Phase::Complete;
             if version.runs[first].slices.is_empty() {
                 version.runs.remove(first);
             }
-            return Ok(first);
-        };
+            return Ok(Some(first));
+        }
+        let last = last.into();
         for (i, mut run) in inputs.into_iter().enumerate() {
             self.retire(run.remove_merged(&last).into_iter());
             version.runs.insert(first + i, run);
         }
-        Ok(first)
+        Ok(Some(first))
     }
 
     fn retire(&mut self, slices: impl Iterator<Item = Slice>) {
