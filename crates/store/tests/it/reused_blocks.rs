@@ -35,7 +35,7 @@ fn first_page(store: &dyn ObjectRead, n: u64) -> Bytes {
     store.read(pg(0), &object(n), 0, 4096).unwrap().unwrap()
 }
 
-/// The next read meets the test twice at a barrier, if there is one.
+/// If there is a barrier, the next read meets the test there twice before it reads, and twice afterwards.
 #[derive(Debug)]
 struct Pausing {
     below: Arc<dyn BlockDevice>,
@@ -45,11 +45,11 @@ struct Pausing {
 impl BlockDevice for Pausing {
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
         let pause = self.pause.lock().unwrap().take();
-        if let Some(barrier) = pause {
-            barrier.wait();
-            barrier.wait();
-        }
-        self.below.read_at(off, buf)
+        let wait = || pause.iter().for_each(|barrier| _ = [barrier.wait(), barrier.wait()]);
+        wait();
+        let read = self.below.read_at(off, buf);
+        wait();
+        read
     }
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
@@ -95,16 +95,24 @@ fn what_was_decompressed_is_not_taken_for_the_next_extent_in_its_place() {
 
 #[test]
 fn a_slow_read_does_not_return_the_data_of_the_object_that_got_its_blocks() {
-    let ((block, store), barrier) = (new_store(), Arc::new(Barrier::new(2)));
-    write(&store, 0, 1);
-    *block.pause.lock().unwrap() = Some(barrier.clone());
-    let reader = store.reader();
-    std::thread::scope(|scope| {
-        let read = scope.spawn(move || first_page(&reader, 0));
-        barrier.wait();
-        write(&store, 0, 2);
-        write(&store, 1, 3);
-        barrier.wait();
-        assert!(read.join().unwrap() == pages(2)[..4096]);
-    });
+    for gets_them_back in [false, true] {
+        let ((block, store), barrier) = (new_store(), Arc::new(Barrier::new(2)));
+        write(&store, 0, 1);
+        *block.pause.lock().unwrap() = Some(barrier.clone());
+        let reader = store.reader();
+        std::thread::scope(|scope| {
+            let read = scope.spawn(move || first_page(&reader, 0));
+            barrier.wait();
+            write(&store, 0, 2);
+            write(&store, 1, 3);
+            barrier.wait();
+            barrier.wait();
+            if gets_them_back {
+                change(&store, TxOp::Remove { coll: pg(0), oid: object(1) });
+                write(&store, 0, 2);
+            }
+            barrier.wait();
+            assert!(read.join().unwrap() == pages(2)[..4096], "gets them back: {gets_them_back}");
+        });
+    }
 }
