@@ -141,8 +141,8 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn used_blocks(&self) -> Result<Option<Bitmap>, KvError> {
         Ok(None)
     }
-    /// How much of the space that it occupies can take new rows, as of the last [`Self::refresh`].
-    fn unused(&self) -> u64 {
+    /// How much of the space that it occupies can take new rows of up to this size, as of the last [`Self::refresh`].
+    fn unused(&self, _row_bytes: u64) -> u64 {
         0
     }
     /// Whether [`Self::set_usage`] would leave enough space for checkpoints.

@@ -47,8 +47,13 @@ impl Overlay {
 
     /// The size of the rows that it sets, without those that it removes.
     pub fn bytes_set(&self) -> u64 {
+        self.sizes_set().sum()
+    }
+
+    /// The size of each of them.
+    pub fn sizes_set(&self) -> impl Iterator<Item = u64> {
         let rows = Table::ALL.into_iter().flat_map(|table| self.rows(table));
-        rows.filter_map(|(key, value)| Some((key.len() + value?.len()) as u64)).sum()
+        rows.filter_map(|(key, value)| Some((key.len() + value?.len()) as u64))
     }
 
     /// Removes all changes, but keeps enough memory for those of a small transaction.
@@ -160,7 +165,12 @@ impl Layers {
 
     /// Approximate memory use of the overlays. Their rows take less in a checkpoint.
     pub fn mem_bytes(&self) -> u64 {
-        self.frozen.iter().map(|overlay| overlay.mem_bytes() as u64).sum::<u64>() + self.active.mem_bytes() as u64
+        self.overlays().map(|overlay| overlay.mem_bytes() as u64).sum()
+    }
+
+    /// Oldest first.
+    pub fn overlays(&self) -> impl Iterator<Item = &Overlay> {
+        self.frozen.iter().map(|overlay| &**overlay).chain([&self.active])
     }
 
     pub fn scanned(&self) -> MutexGuard<'_, Scanned> {

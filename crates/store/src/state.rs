@@ -152,8 +152,7 @@ impl State {
 
     /// Checks the invariants that take time to verify.
     pub fn check_slowly(&self) {
-        let overlays = self.layers.frozen.iter().map(|o| &**o).chain([&self.layers.active]);
-        let freed: u64 = overlays.flat_map(|o| &o.freed).map(|(_, n)| n).sum();
+        let freed: u64 = self.layers.overlays().flat_map(|o| &o.freed).map(|(_, n)| n).sum();
         assert_eq!(self.pending_free, freed, "the overlays list the blocks that wait for a checkpoint");
         let frozen = self.layers.frozen.iter().map(|overlay| overlay.last_txn);
         assert!(frozen.eq(self.backlog.last_txns()), "the backlog has the frozen overlays");
@@ -460,8 +459,9 @@ impl Shared {
         // Merges need some space, and the OSD cannot start without writing maps.
         let mut room = segments.room_keeping(reserve(self.size) / 4);
         if room < kept + bytes {
+            let longest = state.layers.overlays().chain([changes]).flat_map(Overlay::sizes_set).max();
             // A merge may take the other half.
-            room += state.layers.base.unused() / 2;
+            room += state.layers.base.unused(longest.unwrap_or(0)) / 2;
         }
         if room < kept + bytes { Err((bytes, room.saturating_sub(kept))) } else { Ok(()) }
     }

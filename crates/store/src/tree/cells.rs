@@ -113,10 +113,10 @@ impl Cells {
         Blob { cell: u32::try_from(start).expect("256 TiB of metadata are out of reach"), len }
     }
 
-    /// The size of the largest gap, on a device that may become this long.
-    pub fn largest_gap(&self, device_len: u64) -> u64 {
-        let longest = self.0[..(self.end() / CELL) as usize].split(|used| *used).map(<[bool]>::len).max();
-        (longest.unwrap_or(0) as u64 * CELL).max(device_len.saturating_sub(self.end()))
+    /// The sizes of the gaps between cells in use.
+    pub fn gaps(&self) -> impl Iterator<Item = u64> {
+        let gaps = self.0[..(self.end() / CELL) as usize].split(|used| *used).filter(|gap| !gap.is_empty());
+        gaps.map(|gap| gap.len() as u64 * CELL)
     }
 
     /// The bytes of all cells in use.

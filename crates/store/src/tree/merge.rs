@@ -98,6 +98,23 @@ impl<'a> Merge<'a> {
         Ok(merge)
     }
 
+    /// Whether one of these runs sets or removes a key.
+    pub fn has_row(
+        storage: &'a Storage,
+        version: Arc<Version>,
+        runs: Range<usize>,
+        key: &[u8],
+    ) -> Result<bool, KvError> {
+        let source = Source { storage, reading: Reading::Segments, version };
+        for run in runs {
+            let mut cursor = source.cursor(run, key);
+            if source.advance(&mut cursor, key)? && cursor.key() == key {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Starts before the first row with at least the key `from`. The caller stops at `to`.
     pub fn range(
         storage: &'a Storage,

@@ -24,6 +24,7 @@ mod dropped;
 mod filter;
 mod index;
 mod merge;
+mod room;
 mod run_builder;
 mod segment;
 mod storage;
@@ -365,15 +366,15 @@ impl KvBase for TreeBase {
         usage::of_version(&self.storage, &durable).map(Some)
     }
 
-    fn unused(&self) -> u64 {
+    fn unused(&self, row_bytes: u64) -> u64 {
         let mut blobs: Vec<Blob> = self.visible().version.blobs().collect();
         blobs.sort_unstable_by_key(|blob| blob.cell);
         let device = self.storage.device();
         let starts = std::iter::once(CELL).chain(blobs.iter().map(|blob| blob.end().next_multiple_of(CELL)));
         let ends = blobs.iter().map(|blob| u64::from(blob.cell) * CELL).chain([device.allocated().max(device.len())]);
-        // A full segment does not fit into smaller gaps.
+        // Smaller gaps are left to merges. A row cannot be split, and may follow others in its segment.
         let gaps = starts.zip(ends).map(|(start, end)| end.saturating_sub(start));
-        gaps.filter(|gap| *gap > SEGMENT_BYTES as u64).sum()
+        gaps.filter(|gap| *gap > SEGMENT_BYTES as u64 + row_bytes).sum()
     }
 
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {

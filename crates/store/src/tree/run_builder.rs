@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::cells::CELL;
+use super::room::MERGE_MIN;
 use super::segment::{Builder, Segment};
 use super::version::{Run, Slice};
 use super::writer::Writer;
@@ -34,8 +35,9 @@ impl RunBuilder {
             return Ok(true);
         }
         self.end_segment(writer)?;
-        self.len_max = writer.room_in_one_piece();
-        Ok(self.segment.len_with(key, value) <= self.len_max)
+        let len = self.segment.len_with(key, value);
+        self.len_max = writer.room_for_segment(len);
+        Ok(len <= self.len_max)
     }
 
     /// Adds a row even if there seems to be no space: a checkpoint cannot leave any out.
@@ -65,7 +67,8 @@ impl RunBuilder {
         if !self.segment.is_empty() {
             let (blob, described) = self.segment.finish(|bytes| writer.write(bytes))?;
             self.run.slices.push(Slice { segment: Arc::new(Segment::new(blob, described)), after: None });
-            self.room_left = Some(if writer.has_room_to_merge() { writer.room_to_merge() } else { 0 });
+            let room = writer.room_to_merge();
+            self.room_left = Some(if room >= MERGE_MIN { room } else { 0 });
             self.len_max = 0;
         }
         Ok(())

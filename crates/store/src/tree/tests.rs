@@ -270,8 +270,8 @@ fn two_omaps() -> (SimDisk, TreeBase, Model) {
 
 #[test]
 fn a_checkpoint_that_removes_much_leaves_the_merges_to_small_commits() {
-    for is_dropped in [true, false] {
-        let ((disk, base, mut model), mut overlay) = (two_omaps(), Overlay::default());
+    for (is_dropped, restarts) in [(true, false), (false, false), (false, true)] {
+        let ((disk, mut base, mut model), mut overlay) = (two_omaps(), Overlay::default());
         let removed: Vec<_> = model.extract_if(.., |(_, key), _| key.starts_with(&2_u64.to_be_bytes())).collect();
         match is_dropped {
             true => overlay.drop_numbered(Table::Omap, 2),
@@ -279,6 +279,9 @@ fn a_checkpoint_that_removes_much_leaves_the_merges_to_small_commits() {
         }
         let mut written = disk.kv.bytes_written();
         base.apply(&overlay, Mark::first()).unwrap();
+        if restarts {
+            base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+        }
         loop {
             let bytes = disk.kv.bytes_written() - written;
             assert!(bytes < 500_000, "dropped: {is_dropped}; a commit of {bytes} bytes");
@@ -430,6 +433,17 @@ fn on_a_full_disk_segments_are_as_small_as_the_gaps() {
 }
 
 #[test]
+fn on_a_nearly_full_disk_gaps_are_filled_before_the_tree_grows() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let base = with_gaps(&disk, 20, 4);
+    let end = base.lock().cells.end();
+    let device = Contested { below: disk.kv.clone(), len_max: end + 40 * CELL, len_before: 0 };
+    base.lock().storage = Arc::new(Storage::new(Arc::new(device), INDEX_BYTES_MIN));
+    base.apply(&random_rows(&mut rng, &mut model, 2000, 1000), Mark::first()).unwrap();
+    assert_eq!(base.lock().cells.end(), end);
+}
+
+#[test]
 fn a_merge_waits_if_its_next_row_fits_into_no_gap() {
     let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
     let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
@@ -446,6 +460,24 @@ fn a_merge_waits_if_its_next_row_fits_into_no_gap() {
     };
     assert!(runs_after_compaction(with_gaps(&disk, 50, 4)) > 1);
     assert_eq!(runs_after_compaction(TreeBase::open(disk.kv.clone(), 10_000).unwrap()), 1);
+}
+
+#[test]
+fn a_merge_that_waits_for_a_row_goes_on_when_that_is_removed() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    for (rows, bytes) in [(100, 100), (1, 5 * CELL as usize), (100, 100)] {
+        base.apply(&random_rows(&mut rng, &mut model, rows, bytes), Mark::first()).unwrap();
+    }
+    let (base, mut removal) = (with_gaps(&disk, 50, 4), Overlay::default());
+    model.extract_if(.., |_, value| value.len() > 100).for_each(|((table, key), _)| removal.set(table, &key, None));
+    for changes in [Overlay::default(), removal] {
+        base.apply(&changes, Mark::first()).unwrap();
+        base.request_compaction();
+        while base.tidy(None).unwrap() {}
+    }
+    base.refresh().unwrap();
+    assert!(rows(&base) == model && base.visible().version.bytes() < CELL);
 }
 
 #[test]

@@ -27,6 +27,8 @@ use crate::space::Space;
 
 /// How many pages of the bitmap an image has at most, empty ones not counted. It then takes up to 2 MiB.
 const IMAGE_PAGES: usize = if cfg!(test) { 2 } else { 63 };
+/// The space for the largest image.
+pub const IMAGE_BYTES_MAX: u64 = ((IMAGE_PAGES + 1) * PAGE_BYTES) as u64;
 /// A commit may write so many bytes of images, or as many as its manifest has of changes if that is more.
 const IMAGES_OF_A_COMMIT: u64 = 4 * (IMAGE_PAGES * PAGE_BYTES) as u64;
 /// No new image is written for fewer bytes of changes.
@@ -170,7 +172,7 @@ impl Usage {
         (self.bytes_of_changes() > (images * CHANGES_OF_A_COMMIT / 2).isqrt().max(CHANGES_MIN)).then_some(*first)
     }
 
-    fn bytes_of_changes(&self) -> u64 {
+    pub fn bytes_of_changes(&self) -> u64 {
         self.parts.values().map(|part| part.changes.len() as u64).sum()
     }
 

@@ -28,8 +28,6 @@ const MERGED_PER_BYTE_OLDEST: usize = 4;
 const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
 /// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
 const UNSYNCED_MAX: usize = 4 << 20;
-/// How much larger than the last one a manifest is expected to be.
-const MANIFEST_GROWTH: u64 = CELL / 2;
 /// The device is cut when more than this is free at its end, and more than a quarter of it.
 const FREE_END_MAX: u64 = 16 << 20;
 
@@ -45,6 +43,8 @@ pub struct Writer {
     pub durable: Arc<Version>,
     /// Where its manifest is, and the checksum.
     pub manifest: Option<(Blob, u32)>,
+    /// By how much the next one has more changes of the blocks in use.
+    pub new_usage_bytes: u64,
     /// Segments that the last commit does not have any more. Readers may.
     pub retired: Vec<Arc<Segment>>,
     /// Other space that it does not need.
@@ -61,6 +61,8 @@ pub struct Writer {
 
 impl Writer {
     pub fn new(storage: Arc<Storage>, cells: Cells, durable: Arc<Version>, manifest: Option<(Blob, u32)>) -> Self {
+        let merging = durable.runs.iter().filter(|run| run.phase == Phase::Merging);
+        let unmerged = merging.map(|run| durable.removed_by(run) as usize).sum();
         Self {
             storage,
             cells,
@@ -68,9 +70,10 @@ impl Writer {
             unsynced: 0,
             durable,
             manifest,
+            new_usage_bytes: 0,
             retired: Vec::new(),
             free: Vec::new(),
-            unmerged: 0,
+            unmerged,
             tidying: None,
             frees_dropped: false,
             is_merge_requested: false,
@@ -114,6 +117,8 @@ impl Writer {
 
     pub fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
         let mut next = Version { mark, ..Version::clone(&self.durable) };
+        next.usage.add(changes);
+        self.new_usage_bytes = next.usage.bytes_of_changes().saturating_sub(self.durable.usage.bytes_of_changes());
         let added = self.run_of(changes, &mut next.dropped)?;
         // What is removed counts with its size, or a device that was full of metadata would stay full when all of it was
         // removed: only merges give the space back, and nothing would continue them.
@@ -126,7 +131,6 @@ impl Writer {
         let removed = self.unmerged.min(bytes.max(REMOVED_AT_ONCE));
         self.merge(&mut next, bytes + removed)?;
         self.unmerged = if next.is_merging() { self.unmerged - removed } else { 0 };
-        next.usage.add(changes);
         self.limit_usage_changes(&mut next)?;
         self.commit(next)
     }
@@ -188,31 +192,6 @@ impl Writer {
         Ok(has_merged)
     }
 
-    /// How much a merge may write. What it replaces is free only after the commit, and that must not fail: the replay of
-    /// the log would fail, too. Half is left for gaps, and for what the commit writes.
-    pub fn room_to_merge(&self) -> usize {
-        let Some(room) = self.storage.device().room_to_grow() else { return usize::MAX };
-        ((room + self.storage.device().allocated().saturating_sub(self.cells.used())) / 2) as usize
-    }
-
-    /// With less, a merge would take what the next checkpoint needs.
-    pub fn has_room_to_merge(&self) -> bool {
-        self.room_to_merge() as u64 >= 4 * CELL
-    }
-
-    /// The size of the largest blob that would leave space for the manifest.
-    pub fn room_in_one_piece(&self) -> u64 {
-        let device = self.storage.device();
-        let Some(room) = device.room_to_grow() else { return u64::MAX };
-        let manifest = self.manifest.map_or(0, |(blob, _)| blob.len) + MANIFEST_GROWTH;
-        (self.cells.largest_gap(device.len() + room) / CELL).saturating_sub(manifest.div_ceil(CELL)) * CELL
-    }
-
-    /// How much may be written of the map of used blocks.
-    pub fn room_for_images(&self) -> usize {
-        self.room_to_merge().min(self.room_in_one_piece() as usize)
-    }
-
     /// Marks a row of a dropped number as removed.
     fn push_removal(&mut self, run: &mut RunBuilder, key: &[u8], dropped: &mut Dropped) -> Result<(), KvError> {
         run.push(self, key, None)?;
@@ -238,17 +217,19 @@ impl Writer {
             }
             // If nothing older has the key, nobody must be told that it was removed.
             if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
-                if !run.make_room(self, rows.key(), rows.value())? {
+                let len = rows.key().len() + rows.value().map_or(0, <[u8]>::len);
+                if len <= room && run.make_room(self, rows.key(), rows.value())? {
+                    run.push(self, rows.key(), rows.value())?;
+                    room = (room - len).min(run.room_left());
+                } else if len < CELL as usize || !Merge::has_row(&storage, current.clone(), 0..first, rows.key())? {
+                    // A large row might never fit, but it is left out once a newer run has removed it.
                     break false;
                 }
-                run.push(self, rows.key(), rows.value())?;
-                room = room.saturating_sub(rows.key().len() + rows.value().map_or(0, <[u8]>::len));
-                room = room.min(run.room_left());
             }
             rows.key().clone_into(&mut last);
             // If nothing but removed rows follows, a segment may never become full.
             let enough = if run.is_between_segments() { bytes } else { 2 * bytes + 4 * SEGMENT_BYTES };
-            if rows.passed >= enough || room == 0 {
+            if rows.passed >= enough {
                 break false;
             }
         };
@@ -290,7 +271,7 @@ impl Writer {
         let manifest = denc::to_bytes(&version, 0);
         let blob = self.write(&manifest)?;
         self.storage.device().sync().map_err(unwritable)?;
-        self.unsynced = 0;
+        (self.unsynced, self.new_usage_bytes) = (0, 0);
         self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
         self.durable = Arc::new(version);
         self.write_header()

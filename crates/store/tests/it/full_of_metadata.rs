@@ -271,3 +271,56 @@ fn fsck_says_if_the_replay_has_no_space() {
     assert_eq!((remedies, disk.ops()), (vec![Remedy::Enlarge], ops));
     assert!(Store::open_devices(devices, Options::default(), "sim", &superblock).is_err());
 }
+
+/// Sets and removes rows of all sizes, and data, on a disk that is full most of the time. Returns how much was refused.
+fn churn(seed: u64, steps: u64) -> u64 {
+    const OBJECTS: u64 = 400;
+    let (mut rng, mut refused) = (Rng(seed), 0);
+    let db = [(Role::Db, 32 * MIB)];
+    let disk = SimDisk::raw(96 * MIB, [4, 16][rng.below(2) as usize] * MIB, &db[..rng.below(3) as usize / 2]);
+    let noise: Bytes = (0..2 * MIB).flat_map(|_| rng.next().to_le_bytes()).collect();
+    let mut store = open(&disk);
+    store.submit(0, &first_txn()).unwrap();
+    let (mut len, mut data_share, commit_one_in) = (0, 0, 1 + rng.below(20));
+    for step in 0..steps {
+        if step % 100 == 0 {
+            len = [100, 4000, 100_000, 1 << 20, 3 << 20, 8 << 20][rng.below(6) as usize];
+            data_share = rng.below(5);
+        }
+        let (oid, rows) = (object(rng.below(OBJECTS)), 1 + rng.below(500_000 / len.max(1000) as u64));
+        let op = match rng.below(10) {
+            // An OSD takes no writes then.
+            _ if store.statfs().available < MIB => TxOp::Remove { coll: COLL, oid },
+            0..2 => TxOp::Remove { coll: COLL, oid },
+            n if n < 2 + data_share => write(oid, 1 << 20),
+            _ => {
+                let row = |_| {
+                    let from = rng.below(8 * MIB) as usize;
+                    (rng.next().to_le_bytes().to_vec().into(), noise.slice(from..from + len))
+                };
+                TxOp::OmapSet { coll: COLL, oid, keys: (0..rows).map(row).collect() }
+            }
+        };
+        refused += u64::from(store.submit(0, &Transaction { ops: vec![op] }).is_err());
+        if rng.below(commit_one_in) == 0 {
+            store.commit_step().unwrap_or_else(|why| panic!("seed {seed}, step {step}: {why}"));
+        }
+        if rng.below(100) == 0 {
+            store.close().unwrap_or_else(|why| panic!("seed {seed}, step {step}: {why}"));
+            store = open(&disk);
+        }
+    }
+    (0..OBJECTS).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
+    store.compact();
+    store.commit_step().unwrap();
+    assert!(store.statfs().available > 48 * MIB, "seed {seed}: {:?}", store.statfs());
+    refused
+}
+
+#[test]
+fn whatever_a_full_raw_device_accepts_can_be_checkpointed_and_removed_again() {
+    // A merge meets a removed row that fits nowhere; the only gaps are on `block.db`; rows are larger than the gaps.
+    for seed in [20, 33, 41] {
+        assert!(churn(seed, 1500) > 0, "seed {seed} never fills the disk");
+    }
+}

@@ -501,6 +501,8 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
         }
         assert_eq!(store.faster_devices().spilled > 0, matches!(place, Place::SmallDb), "{place:?}");
         (1..filled).for_each(|n| change(TxOp::Remove { coll: Coll::Meta, oid: object(n) }));
+        // A merge may still be in progress, which the store finishes when it is idle.
+        store.commit_step().unwrap();
         let space = store.statfs();
         assert!(space.available > space.total / 2, "{place:?}: {space:?}");
         store.close().unwrap();

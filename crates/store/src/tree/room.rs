@@ -1,0 +1,61 @@
+//! How much a commit may write on a disk that is nearly full.
+//!
+//! What it replaces is free only after the commit, and that must not fail: the replay of the log would fail, too.
+
+use super::cells::CELL;
+use super::usage::IMAGE_BYTES_MAX;
+use super::writer::Writer;
+
+/// With less room, a merge would take what the next checkpoint needs.
+pub const MERGE_MIN: usize = 4 * CELL as usize;
+/// If the device can grow by this much, the largest row and a manifest fit at its end.
+const PLENTY: u64 = 1 << 30;
+/// If it can grow by less than this, segments are made smaller to fit into gaps …
+const GAPS_FIRST_BELOW: u64 = 64 << 20;
+/// … of at least this size.
+const GAP_MIN: u64 = 4 * CELL;
+/// What a commit's segments may add to the manifest.
+const MANIFEST_GROWTH: u64 = CELL / 2;
+
+impl Writer {
+    /// How much a merge may write. Half is left for the ends of gaps, and for what the commit writes.
+    pub fn room_to_merge(&self) -> usize {
+        let device = self.storage.device();
+        let Some(room) = device.room_to_grow() else { return usize::MAX };
+        // What is allocated leaves out `block.db`.
+        ((room + device.allocated().max(device.len()).saturating_sub(self.cells.used())) / 2) as usize
+    }
+
+    pub fn has_room_to_merge(&self) -> bool {
+        self.room_to_merge() >= MERGE_MIN
+    }
+
+    /// How large a segment may become whose first row needs so many bytes. The last free space of a disk is needed for the
+    /// OSD's maps as well, so gaps are filled first then.
+    pub fn room_for_segment(&self, first_row: u64) -> u64 {
+        let Some(room) = self.storage.device().room_to_grow().filter(|room| *room < PLENTY) else { return u64::MAX };
+        let gap = self.cells.gaps().max().filter(|gap| room < GAPS_FIRST_BELOW && *gap >= first_row.max(GAP_MIN));
+        self.room_in_one_piece(room).min(gap.unwrap_or(u64::MAX))
+    }
+
+    /// How much may be written of the map of used blocks, whose images are not made smaller.
+    pub fn room_for_images(&self) -> usize {
+        let Some(room) = self.storage.device().room_to_grow() else { return usize::MAX };
+        let for_any_image: u64 = self.free_pieces(room).filter(|piece| *piece >= IMAGE_BYTES_MAX).sum();
+        self.room_to_merge().min(self.room_in_one_piece(room).max(for_any_image / 2) as usize)
+    }
+
+    /// The size of the largest blob that would leave space for the manifest, if the device can grow by `room`.
+    fn room_in_one_piece(&self, room: u64) -> u64 {
+        let manifest = self.manifest.map_or(0, |(blob, _)| blob.len) + self.new_usage_bytes + MANIFEST_GROWTH;
+        let two_largest = |(first, second): (u64, u64), piece: u64| (first.max(piece), second.max(first.min(piece)));
+        let (largest, second) = self.free_pieces(room).fold((0, 0), two_largest);
+        if second >= manifest { largest } else { largest.saturating_sub(manifest.next_multiple_of(CELL)) }
+    }
+
+    /// The sizes of the gaps, and of the space at the end.
+    fn free_pieces(&self, room: u64) -> impl Iterator<Item = u64> {
+        let at_end = (self.storage.device().len() + room).saturating_sub(self.cells.end());
+        self.cells.gaps().chain([at_end / CELL * CELL])
+    }
+}
