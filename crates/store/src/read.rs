@@ -322,26 +322,29 @@ impl Shared {
             found.map_err(|e| self.io_error(coll, oid, off, e))
         };
         let Some(mut now) = plan()? else { return Ok(None) };
-        // If the plan has not changed since the last read: whether that had the right checksums.
-        let mut was_ok = None;
+        // What the last read gave, if the plan has not changed since.
+        let mut before: Option<Result<Bytes, _>> = None;
         loop {
             let mut buf = ReadBuffer::new(now.bytes());
-            let read = self.read_blocks(&now.blocks, from, &mut buf.buf);
-            if read.is_ok() && !self.may_be_reused(&now) {
-                return Ok(Some(now.cut(buf)));
+            let read = self.read_blocks(&now.blocks, from, &mut buf.buf).map(|()| now.cut(buf));
+            if !self.may_be_reused(&now)
+                && let Ok(data) = read
+            {
+                return Ok(Some(data));
             }
             // The object may have changed meanwhile, and its old blocks may have been reused. It may even have them again,
             // so only a result that persists is real. The lock is not held while the disk is read: a bad sector can take
             // half a minute.
             let Some(next) = plan()? else { return Ok(None) };
-            let is_unchanged = next.blocks == now.blocks;
-            match read {
-                Ok(()) if is_unchanged && was_ok.is_some() => return Ok(Some(now.cut(buf))),
-                Err((i, why)) if is_unchanged && was_ok == Some(false) => {
+            before = match (read, before) {
+                _ if next.blocks != now.blocks => None,
+                (Ok(data), Some(Ok(earlier))) if data == earlier => return Ok(Some(data)),
+                (Err((i, why)), Some(Err(_))) => {
                     return Err(self.io_error(coll, oid, (now.off / BLOCK + i as u64) * BLOCK, why));
                 }
-                _ => (now, was_ok) = (next, is_unchanged.then_some(read.is_ok())),
-            }
+                (read, _) => Some(read),
+            };
+            now = next;
         }
     }
 
