@@ -481,6 +481,8 @@ fn open_store(
         Err(e) => return Err(explain(e.into())),
     }
     osd_folder::remember_mount(&dir.data(owner));
+    // It may just have been moved here.
+    store::durable::sync_folder(&dir.data(owner)).map_err(|e| explain(e.into()))?;
     let mut options = store::Options { discard: discards(common)?, ..store::Options::default() };
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;

@@ -129,6 +129,24 @@ def new_cluster(program: str, kind: str) -> None:
             assert call('lsattr', '-l', *files).count('No_COW') == len(files)
 
 
+def moved_cluster(program: str, kind: str) -> None:
+    """A cluster that was moved from another file system a moment ago survives a power failure once it has started."""
+    with (
+        tempfile.TemporaryDirectory(prefix='spirula-fs-') as folder,
+        closing(FileSystem(Path(folder), kind, 2048 * MIB, can_lose_power=True)) as fs,
+    ):
+        with Cluster(program, ['--osd-size', '2G']) as old, closing(old.asker):
+            old.pool('p')
+            names = write(old, 'a', 2)
+            old.spirula('down')
+            c = Cluster(program, folder=str(fs.path))
+            call('cp', '--archive', old.dir, c.dir)
+        c.folder, c.options = folder, []
+        with c, closing(c.asker):
+            fs.cut_power(c)
+            t_full.verify(c, 'p', names)
+
+
 def exports(program: str, kind: str) -> None:
     """Backups that were finished a moment ago survive a power failure."""
     with (
@@ -204,7 +222,7 @@ def full_with_copy(program: str, kind: str) -> None:
         fill_and_empty(c)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (new_cluster, exports, holes, full, full_with_copy)}
+SCENARIOS = {scenario.__name__: scenario for scenario in (new_cluster, moved_cluster, exports, holes, full, full_with_copy)}
 
 
 def main() -> int:

@@ -182,8 +182,8 @@ fn crashes(tally: &Tally, shares: Shares) {
 
 /// Cuts the power below ext4, XFS and Btrfs. The script's other scenarios take minutes.
 fn file_systems(tally: &Tally) {
-    let args =
-        ["tests/clients/file_systems.py", "--spirula", &built(PROFILE, "spirula"), "--only", "new_cluster", "exports"];
+    let (spirula, only) = (built(PROFILE, "spirula"), ["--only", "new_cluster", "moved_cluster", "exports"]);
+    let args = [&["tests/clients/file_systems.py", "--spirula", &spirula][..], &only].concat();
     match fuse() && quiet("sh", &["-c", "test -w \"$(losetup --find)\""]) {
         true => tally.step("file systems", || run(PYTHON, &args)),
         false => tally.skip("file systems", "they need /dev/fuse, loop devices and root"),

@@ -75,6 +75,7 @@ pub fn start_all(dir: &ClusterDir, daemons: &[&Daemon]) -> Result<()> {
 /// # Errors
 /// If too few monitors are running for the OSDs to start, or the user interrupts.
 pub fn try_start_all(dir: &ClusterDir, daemons: &[&Daemon]) -> Result<Vec<Failed>> {
+    sync_for_next_start(dir);
     let (mons, osds): (Vec<&Daemon>, Vec<&Daemon>) = daemons.iter().partition(|d| matches!(d, Daemon::Mon(_)));
     if keyrings::uses_keys(&dir.conf()?) {
         mons.iter().try_for_each(|mon| keyrings::make_for_mon(dir, mon))?;
@@ -100,6 +101,17 @@ pub fn try_start_all(dir: &ClusterDir, daemons: &[&Daemon]) -> Result<Vec<Failed
     }
     failed.extend(start_in_parallel(dir, &registered)?);
     Ok(failed)
+}
+
+/// Syncs this program and the cluster's folder, which may just have been copied. Daemons sync their own folders.
+pub(crate) fn sync_for_next_start(dir: &ClusterDir) {
+    let folder = || match dir.is_host() {
+        true => Ok(()),
+        false => store::durable::sync_folder(dir.root()).with_context(|| format!("cannot sync {dir}")),
+    };
+    if let Err(e) = host::service::sync_program().and_then(|()| folder()) {
+        complain!("spirula: {e:#}");
+    }
 }
 
 pub(crate) fn start_in_parallel(dir: &ClusterDir, daemons: &[&Daemon]) -> Result<Vec<Failed>> {

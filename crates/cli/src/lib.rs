@@ -189,6 +189,7 @@ pub fn start(path: &Path, name: &str) -> Result<()> {
             Daemon::Osd(_) => launch::register(&dir, &daemon)?,
         }
     }
+    launch::sync_for_next_start(&dir);
     let mut child = process::spawn(&dir, &daemon)?;
     drop(lock);
     process::wait_ready(&dir, &daemon, &mut child, START_TIMEOUT)?;

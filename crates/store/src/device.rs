@@ -22,8 +22,7 @@ use crate::alloc::Run;
 use crate::cache_guard::CacheGuard;
 use crate::cow;
 use crate::onode::BLOCK;
-use crate::raw::{DeviceError, Segments, disk, generation};
-use crate::superblock::Superblock;
+use crate::raw::{DeviceError, Segments, disk};
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
 /// How often something is read before it counts as damaged.
@@ -168,17 +167,6 @@ pub(crate) enum Layout {
     Raw(Arc<Segments>),
     /// The same, while the store is only looked at: these blocks.
     Reserved(Vec<Range<u64>>),
-}
-
-impl Devices {
-    /// Raises the format in the superblock, so that programs that do not know the present one refuse the store. On
-    /// raw devices, it raises their [`generation`] as well.
-    pub(crate) fn upgrade(&self, superblock: &Superblock, dir: &Path) -> io::Result<()> {
-        match &self.layout {
-            Layout::Raw(segments) => generation::raise(segments),
-            _ => superblock.upgrade(dir),
-        }
-    }
 }
 
 impl Layout {

@@ -64,3 +64,63 @@ impl Shared {
         }
     }
 }
+
+#[cfg(test)]
+pub mod tests {
+    use std::io;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use crate::device::BlockDevice;
+    use crate::onode::BLOCK;
+    use crate::raw::SharedAllocator;
+
+    /// A device that only discards, and checks meanwhile that no writer could get those blocks.
+    #[derive(Debug)]
+    pub struct Watchful {
+        free: SharedAllocator,
+        blocks: AtomicU64,
+    }
+
+    impl Watchful {
+        pub fn new(free: &SharedAllocator) -> Self {
+            Self { free: free.clone(), blocks: 0.into() }
+        }
+
+        /// How many it has discarded.
+        pub fn blocks(&self) -> u64 {
+            self.blocks.load(Ordering::Relaxed)
+        }
+    }
+
+    impl BlockDevice for Watchful {
+        fn discard(&self, off: u64, len: u64) -> io::Result<bool> {
+            assert!((off / BLOCK..(off + len) / BLOCK).all(|block| !self.free.lock().claim(block)));
+            self.blocks.fetch_add(len / BLOCK, Ordering::Relaxed);
+            Ok(true)
+        }
+
+        fn punch_hole(&self, off: u64, len: u64) -> io::Result<bool> {
+            self.discard(off, len)
+        }
+
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn len(&self) -> u64 {
+            unreachable!()
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+    }
+}

@@ -10,12 +10,34 @@ use std::path::Path;
 /// Those of the disk.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
     let path = std::path::absolute(path)?;
-    match File::open(path.parent().unwrap_or(&path)).and_then(|folder| folder.sync_all()) {
-        Err(e)
-            if matches!(e.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported) =>
-        {
-            Ok(())
+    sync(path.parent().unwrap_or(&path))
+}
+
+/// Makes a folder durable that somebody may just have copied or moved there: the files directly in it, and its name. If that is
+/// a link, then its real name as well. Links in it are not followed: they may lead to a disk that hangs.
+///
+/// # Errors
+/// Those of the disk.
+pub fn sync_folder(path: &Path) -> io::Result<()> {
+    let if_possible = |synced: io::Result<()>| match synced {
+        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::ReadOnlyFilesystem) => Ok(()),
+        synced => synced,
+    };
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type().is_ok_and(|kind| kind.is_file()) {
+            if_possible(sync(&entry.path()))?;
         }
+    }
+    if_possible(sync(path))?;
+    if_possible(sync_parent(&fs::canonicalize(path)?))?;
+    if path.is_symlink() { if_possible(sync_parent(path)) } else { Ok(()) }
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match File::open(path).and_then(|file| file.sync_all()) {
+        Err(e) if matches!(e.kind(), PermissionDenied | InvalidInput | Unsupported) => Ok(()),
         synced => synced,
     }
 }

@@ -138,7 +138,18 @@ impl SpareBlocks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::discard::tests::Watchful;
     use crate::sim::SimDisk;
+
+    #[test]
+    fn nobody_gets_blocks_while_they_become_a_hole() {
+        let free = SharedAllocator::new(Allocator::new(8 * STEP));
+        let runs = free.lock().alloc(4 * STEP).unwrap();
+        runs.into_iter().for_each(|run| free.lock().free(run));
+        let device = Arc::new(Watchful::new(&free));
+        assert!(SpareBlocks::new(&(device.clone() as Arc<dyn BlockDevice>), free).release(STEP * BLOCK));
+        assert_eq!(device.blocks(), STEP);
+    }
 
     #[test]
     fn only_what_a_whole_period_has_not_needed_is_returned() {

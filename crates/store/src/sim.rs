@@ -427,7 +427,7 @@ impl BlockDevice for SimDevice {
         Ok(())
     }
 
-    /// Fills the range with other bytes at once, synced or not: whatever needs it would notice.
+    /// Fills the range with other bytes at once, synced or not: whatever needs it would notice. Also if it fails.
     fn discard(&self, off: u64, len: u64) -> io::Result<bool> {
         let mut inner = locked(&self.inner);
         let Inner { now, synced, unsynced, .. } = &mut *inner;
@@ -437,8 +437,9 @@ impl BlockDevice for SimDevice {
             let written: Vec<u64> = content.pages.range(pages.clone()).map(|(page, _)| *page).collect();
             written.into_iter().for_each(|page| drop(content.pages.insert(page, [0xdb; PAGE].into())));
         }
-        locked(&self.faults).discarded += len;
-        Ok(true)
+        let mut faults = locked(&self.faults);
+        faults.discarded += len;
+        faults.spend().map(|()| true)
     }
 
     /// Takes effect at once, synced or not.

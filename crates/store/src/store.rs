@@ -204,6 +204,8 @@ impl Store {
             return Ok(superblock.size);
         }
         let devices = open_existing(dir, &superblock, Access::Write)?;
+        // It is longer if the superblock is from a backup.
+        let size = size.max(devices.block.len());
         devices.block.set_len(size)?;
         devices.block.sync()?;
         Superblock { size, ..superblock }.write(dir)?;
@@ -262,9 +264,9 @@ impl Store {
     /// As [`Store::open`].
     pub fn open_unthreaded(dir: &Path, options: Options) -> Result<Self, OpenError> {
         let lock = superblock::lock(dir)?;
-        // A process that was killed may have renamed a file there without syncing that. If the file had its old contents
-        // again after a power failure, later transactions would be lost.
-        File::open(dir)?.sync_all()?;
+        // The store may just have been copied here, or a process that was killed may have renamed a file without syncing
+        // that. If a file had its old contents again after a power failure, later transactions would be lost.
+        durable::sync_folder(dir)?;
         let superblock = Superblock::read(dir)?;
         if !raw::is_linked(dir)
             && let Err(error) = convert(dir, &open_existing(dir, &superblock, Access::Write)?, &superblock)
@@ -276,15 +278,21 @@ impl Store {
         File::open(dir)?.sync_all()?;
         let devices = open_existing(dir, &superblock, Access::Write)?;
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
-        // Without it, older programs refuse shared blocks as damage instead of the format. So a full disk is no reason to
-        // keep the store closed. On raw devices, this counts the start as well.
-        if let Err(error) = store.reader.shared.devices.upgrade(&superblock, dir) {
-            tracing::warn!("{}: its superblock could not be updated: {error}", dir.display());
-            store.reader.shared.packer.forbid();
+        if !raw::is_linked(dir) {
+            store.check_upgraded(superblock.upgrade(dir));
         }
         crate::cow::warn_if_on(dir);
         store._lock = Some(lock);
         Ok(store)
+    }
+
+    /// Takes the result of raising the format in the superblock. Without that, older programs refuse shared blocks as damage
+    /// instead of the format. So a full disk is no reason to keep the store closed.
+    fn check_upgraded(&self, upgraded: std::io::Result<()>) {
+        if let Err(error) = upgraded {
+            tracing::warn!("{}: its superblock could not be updated: {error}", self.reader.shared.disk);
+            self.reader.shared.packer.forbid();
+        }
     }
 
     /// Opens a store without changing it: writes, including the replay of the log, stay in memory and are discarded. Damaged
@@ -324,7 +332,11 @@ impl Store {
         disk: &str,
         superblock: &Superblock,
     ) -> Result<Self, OpenError> {
-        Self::open_with(devices, options, disk, superblock, LogDamage::Refused)
+        let store = Self::open_with(devices, options, disk, superblock, LogDamage::Refused)?;
+        if let Layout::Raw(segments) = &store.reader.shared.devices.layout {
+            store.check_upgraded(raw::generation::raise(segments));
+        }
+        Ok(store)
     }
 
     fn open_with(

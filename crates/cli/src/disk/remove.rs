@@ -83,6 +83,8 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
             complain!("spirula: cannot remove {}: {e}", file.display());
         }
     }
+    // Its disk may have failed.
+    let _ = durable::sync_folder(&place);
     detach(dir, &daemon)?;
     say!("removed {osd}");
     say!("{} is free", place.display());

@@ -46,6 +46,18 @@ fn systemctl(args: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// A command that changes what starts at boot. systemctl does not sync its links.
+fn systemctl_durably(args: &[&str]) -> Result<()> {
+    let result = systemctl(args);
+    for target in [TARGET, "multi-user.target"] {
+        let links = Path::new("/etc/systemd/system").join(format!("{target}.wants"));
+        if links.is_dir() {
+            store::durable::sync_folder(&links).with_context(|| format!("cannot sync {}", links.display()))?;
+        }
+    }
+    result
+}
+
 /// Checks that systemd can start daemons from where this program is.
 ///
 /// # Errors
@@ -129,7 +141,7 @@ pub(crate) fn install(dir: &ClusterDir) -> Result<()> {
     }
     if has_systemd(dir) {
         systemctl(&["daemon-reload"])?;
-        systemctl(&["enable", TARGET])?;
+        systemctl_durably(&["enable", TARGET])?;
     }
     Ok(())
 }
@@ -146,8 +158,8 @@ fn use_packaged_units(dir: &ClusterDir, folder: &Path) -> Result<()> {
     }
     systemctl(&["daemon-reload"])?;
     // Their links still lead to the removed files.
-    systemctl(&["reenable", TARGET])?;
-    dir.daemons()?.iter().try_for_each(|daemon| systemctl(&["reenable", &unit(daemon)]))
+    systemctl_durably(&["reenable", TARGET])?;
+    dir.daemons()?.iter().try_for_each(|daemon| systemctl_durably(&["reenable", &unit(daemon)]))
 }
 
 /// Starts a daemon, now and at each boot.
@@ -164,7 +176,7 @@ pub(crate) fn start(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
     let unit = unit(daemon);
     // One that has failed too often is not started otherwise.
     let _ = systemctl(&["reset-failed", &unit]);
-    systemctl(&["enable", "--now", &unit]).map_err(|e| match last_line(&dir.log_file(daemon)) {
+    systemctl_durably(&["enable", "--now", &unit]).map_err(|e| match last_line(&dir.log_file(daemon)) {
         Some(line) => anyhow::anyhow!("{daemon} does not start: {line}"),
         None => e,
     })?;
@@ -180,7 +192,7 @@ fn last_line(log: &Path) -> Option<String> {
 /// Stops a daemon; it is not started at boot any more.
 pub(crate) fn remove(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
     if has_systemd(dir) {
-        return systemctl(&["disable", "--now", &unit(daemon)]);
+        return systemctl_durably(&["disable", "--now", &unit(daemon)]);
     }
     stop(dir, daemon)
 }

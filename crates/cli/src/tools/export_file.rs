@@ -68,7 +68,11 @@ impl ExportFile {
             Err(e) if e.kind() == ErrorKind::InvalidInput => {}
             synced => synced?,
         }
-        let Some(unfinished) = &self.unfinished else { return Ok(()) };
+        let Some(unfinished) = &self.unfinished else {
+            // Through a link, the file may have been created.
+            let real = fs::canonicalize(&self.path).ok().filter(|real| real.is_file());
+            return real.map_or(Ok(()), |real| durable::sync_parent(&real));
+        };
         if !self.may_replace {
             check_absent(&self.path)?;
         }

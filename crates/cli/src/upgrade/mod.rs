@@ -72,10 +72,7 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
         plan.print_rest();
         return Ok(());
     }
-    match dir.is_host() {
-        true => service::use_this_program(dir)?,
-        false => service::sync_program()?,
-    }
+    use_this_program(dir)?;
     let old = OldProgram::find(dir, &plan.restart)?;
     let mut before = resumed.map_or_else(|| settle(dir, None), Ok)?;
     disks.ignore_former(dir);
@@ -92,6 +89,10 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
     say!("upgraded {upgraded} daemons to {} in {} s", types::version::program(), start.elapsed().as_secs());
     plan.print_rest();
     Ok(())
+}
+
+fn use_this_program(dir: &ClusterDir) -> Result<()> {
+    if dir.is_host() { service::use_this_program(dir) } else { service::sync_program() }
 }
 
 /// Finishes the restart at which the last upgrade stopped, and returns what the cluster was like before it. This comes before
@@ -113,9 +114,7 @@ fn resume(dir: &ClusterDir, begun: Begun, force: bool, disks: &mut FailedDisks) 
             Begun::remove(dir);
             return state::settle_without_disk(dir);
         }
-        if dir.is_host() {
-            service::use_this_program(dir)?;
-        }
+        use_this_program(dir)?;
         let old = OldProgram::find(dir, &dir.daemons()?)?;
         if !force {
             restart(dir, &daemon, &mut before, &old, disks)?;
@@ -234,7 +233,8 @@ impl Begun {
     }
 
     fn remove(dir: &ClusterDir) {
-        let _ = std::fs::remove_file(dir.state_file("upgrading"));
+        let file = dir.state_file("upgrading");
+        let _ = std::fs::remove_file(&file).and_then(|()| store::durable::sync_parent(&file));
     }
 }
 

@@ -137,6 +137,7 @@ pub fn all(device: &dyn BlockDevice) {
 mod tests {
     use super::*;
     use crate::alloc::Allocator;
+    use crate::discard::tests::Watchful;
     use crate::sim::SimDisk;
 
     #[test]
@@ -156,6 +157,17 @@ mod tests {
         assert!(discards.run(&*disk.block, &free));
         assert_eq!((disk.discarded(), free.lock().used()), (300 * BLOCK, used));
         assert!(!discards.run(&*disk.block, &free), "100 blocks are not worth it");
+    }
+
+    #[test]
+    fn nobody_gets_blocks_while_they_are_being_discarded() {
+        let (discards, free) = (Discards::default(), SharedAllocator::new(Allocator::new(10 * RANGE)));
+        discards.add(RANGE..2 * RANGE);
+        discards.age();
+        discards.age();
+        let device = Watchful::new(&free);
+        assert!(discards.run(&device, &free));
+        assert_eq!(device.blocks(), RANGE);
     }
 
     #[test]

@@ -29,8 +29,8 @@ pub fn outdated(main: u64, other: u64) -> Option<Outdated> {
     }
 }
 
-/// Counts a start, and so writes the superblock of each device. The store must have opened: otherwise a wrong device could
-/// outdate the right one.
+/// Counts a start, and so writes the superblock of each device, in the present format. The store must have opened: otherwise
+/// a wrong device could outdate the right one.
 pub fn raise(main: &Segments) -> io::Result<()> {
     let mut labels = Vec::new();
     for (_, device) in main.devices().skip(1) {
@@ -57,14 +57,13 @@ pub fn raise(main: &Segments) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
+    use crate::device::Layout;
     use crate::raw::Role;
     use crate::sim::{CrashLoss, SimDisk};
 
     fn start(disk: &SimDisk) -> std::io::Result<()> {
-        let (devices, superblock) = disk.raw_devices().unwrap();
-        devices.upgrade(&superblock, Path::new(""))
+        let Layout::Raw(segments) = disk.raw_devices().unwrap().0.layout else { panic!("it is a raw disk") };
+        super::raise(&segments)
     }
 
     #[test]

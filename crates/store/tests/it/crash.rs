@@ -3,7 +3,9 @@ use os::{Coll, MemStore, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDevice, SimDisk};
 use store::{BlockDevice, Options, Store, Superblock};
 
-use crate::gen_txn::{Place, Rng, compression, contents, findings, first_txn, object, open, superblock, txn};
+use crate::gen_txn::{
+    Place, Rng, compression, contents, findings, first_txn, object, open, open_with, options, superblock, txn,
+};
 
 /// One of a disk's devices.
 type Device = fn(&SimDisk) -> &SimDevice;
@@ -16,6 +18,7 @@ struct Plan {
     seed: u64,
     place: Place,
     compresses: bool,
+    discards: bool,
     txns: Vec<Transaction>,
     commit: Vec<bool>,
     states: Vec<Vec<String>>,
@@ -27,7 +30,8 @@ impl Plan {
         let mut model = MemStore::new();
         model.apply(&first_txn()).unwrap();
         let states = vec![contents(&model).unwrap()];
-        let mut plan = Self { seed, place, compresses: false, txns: Vec::new(), commit: Vec::new(), states };
+        let (txns, commit) = Default::default();
+        let mut plan = Self { seed, place, compresses: false, discards: false, txns, commit, states };
         while plan.txns.len() < len {
             let txn = txn(&mut rng);
             if model.apply(&txn).is_ok() {
@@ -52,7 +56,9 @@ impl Plan {
     /// were submitted, and did it fail?
     fn apply(&self, disk: &SimDisk, from: usize) -> (usize, usize, bool) {
         let (mut acked, mut submitted) = (from, from);
-        let Ok(store) = open(disk) else { return (acked, submitted, true) };
+        let Ok(store) = open_with(disk, Options { discard: self.discards, ..options() }) else {
+            return (acked, submitted, true);
+        };
         if self.compresses {
             store.set_compression([(1, compression(self.seed))].into());
         }
@@ -155,6 +161,27 @@ fn power_that_fails_after_a_process_was_killed_loses_nothing_either() {
         let count =
             runs.inspect(|(ops, run)| assert_eq!(*run, Ok(()), "seed {seed}, killed after {ops} writes")).count();
         assert!(count > 30, "only {count} runs");
+    }
+}
+
+#[test]
+fn power_that_fails_after_a_process_was_killed_loses_nothing_on_raw_devices() {
+    for ((seed, place), lost) in (54..).zip(Place::RAW).zip([CrashLoss::All, CrashLoss::Random, CrashLoss::All]) {
+        let plan = Plan::new(seed, place, 60);
+        let runs = (0..).step_by(3).map_while(|ops| Some((ops, plan.run_twice(ops, lost)?)));
+        let count = runs.inspect(|(ops, run)| assert_eq!(*run, Ok(()), "{place:?}, killed after {ops} writes")).count();
+        assert!(count > 30, "only {count} runs");
+    }
+}
+
+#[test]
+fn no_crash_needs_what_was_discarded() {
+    for (seed, place) in (71..).zip([Place::Files, Place::Raw, Place::SmallDb]) {
+        let plan = Plan { discards: true, ..Plan::new(seed, place, 400) };
+        let disk = plan.disk();
+        plan.apply(&disk, 0);
+        assert!(disk.discarded() > 0, "{place:?}");
+        plan.crash_everywhere(CrashLoss::All, None, 173).unwrap();
     }
 }
 

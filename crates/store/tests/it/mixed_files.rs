@@ -103,3 +103,21 @@ fn data_with_a_damaged_label_or_none_is_used() {
         assert_eq!(fsck(&dir.0), []);
     }
 }
+
+#[test]
+fn growing_with_an_old_superblock_cuts_nothing_off() {
+    let dir = new("grown", 1);
+    let old = read(&dir, "superblock");
+    Store::grow(&dir.0, 64 << 20).unwrap();
+    let write_at = |off| TxOp::Write {
+        coll: Coll::Meta,
+        oid: HObject::default().into(),
+        off,
+        data: vec![7; 1 << 20].into(),
+        fadvise: 0,
+    };
+    run(&dir, &(0..48).map(|n| write_at(n << 20)).collect::<Vec<_>>()).close().unwrap();
+    std::fs::write(dir.0.join("superblock"), old).unwrap();
+    let size = Store::grow(&dir.0, 40 << 20).unwrap();
+    assert_eq!((fsck(&dir.0), size), (vec![], 64 << 20));
+}
