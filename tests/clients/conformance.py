@@ -143,12 +143,14 @@ def main():
             for line in lines:
                 print('  ' + line, flush=True)
     if a.drills:
-        # The drills want a cluster without pools.
-        with Cluster(a.spirula) as cluster:
-            if drills(a.lab, cluster, a.drills, out) or drills(a.lab, cluster, a.drills, out):
-                passed += 1
-            else:
-                failed += 1
+        # The drills want a cluster without pools, and without the options that a failed attempt has left.
+        for _ in range(2):
+            with Cluster(a.spirula) as cluster:
+                if drills(a.lab, cluster, a.drills, out):
+                    passed += 1
+                    break
+        else:
+            failed += 1
     shutil.rmtree(out, ignore_errors=True)
     print('%d passed, %d failed' % (passed, failed))
     return 1 if failed else 0

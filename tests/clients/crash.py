@@ -438,9 +438,13 @@ def crash_round(cluster, torn, rng, folder, tags, seconds):
     since = tags[0] + ROUND
     children = spawn_workers(cluster, folder, tags)
     try:
-        crash_snapshots.take_for(cluster, POOL, 1.0 + rng.random() * seconds)
+        snaps = crash_snapshots.take_for(cluster, POOL, 1.0 + rng.random() * seconds)
         wait_for_load(children, cluster, folder, since, 25 if torn and torn.lies and torn.is_back else 150)
-        return crash_under(children, cluster, torn, rng, folder)
+        killed, wrong = crash_under(children, cluster, torn, rng, folder)
+        found = crash_snapshots.names(cluster, POOL)
+        if found != snaps:
+            wrong.append('the pool has the snapshots %s instead of %s' % (found, snaps))
+        return killed, wrong
     finally:
         # A cluster that does not come back leaves clients that wait for it.
         for child in children:
@@ -579,6 +583,7 @@ def main():
                 print('  WRONG ' + line)
             if not found_out:
                 cluster.show_logs()
+        cluster.asker.close()
         cluster.kill_all()
         if torn:
             torn.unmount()

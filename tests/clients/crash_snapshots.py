@@ -17,15 +17,22 @@ KEPT = 3
 PAUSE = 0.4
 
 
-def take_for(cluster: Cluster, pool: str, seconds: float) -> None:
-    """Takes snapshots of a pool for so long, and removes the oldest ones."""
-    end = time.monotonic() + seconds
+def names(cluster: Cluster, pool: str) -> list[str]:
+    """The snapshots of a pool, oldest first."""
+    found = next(p for p in cluster.json('osd', 'pool', 'ls', 'detail') if p['pool_name'] == pool)
+    return [snap['name'] for snap in found['pool_snaps']]
+
+
+def take_for(cluster: Cluster, pool: str, seconds: float) -> list[str]:
+    """Takes snapshots of a pool for so long, and removes the oldest ones. Returns those that it must have now."""
+    end, kept = time.monotonic() + seconds, names(cluster, pool)
     while (left := end - time.monotonic()) > 0:
-        cluster.ask('osd', 'pool', 'mksnap', pool, f's{time.monotonic_ns()}')
-        found = next(p for p in cluster.json('osd', 'pool', 'ls', 'detail') if p['pool_name'] == pool)
-        for snap in found['pool_snaps'][:-KEPT]:
-            cluster.ask('osd', 'pool', 'rmsnap', pool, snap['name'])
+        kept.append(f's{time.monotonic_ns()}')
+        cluster.ask('osd', 'pool', 'mksnap', pool, kept[-1])
+        while len(kept) > KEPT:
+            cluster.ask('osd', 'pool', 'rmsnap', pool, kept.pop(0))
         time.sleep(min(left, PAUSE))
+    return kept
 
 
 def began(snap: Snap) -> int:

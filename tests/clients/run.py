@@ -237,7 +237,8 @@ class Runner:
                 except EOFError:
                     self.lanes.pop(lane).join()
                     result = Result(name, 'failed', 'the process that runs the tests died')
-                if result.outcome == 'failed':
+                # No time limit explains a daemon's panic, so such a test gets no second attempt.
+                if result.outcome == 'failed' and 'panicked at' not in result.said:
                     failed.append((name, f))
                     print(result, flush=True)
                 else:

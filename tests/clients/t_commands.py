@@ -15,11 +15,21 @@ def test(f):
 
 @test
 def every_answer_has_the_shape_of_cephs(t):
+    compare_shapes(t, list(shapes.commands())[::2])
+
+
+@test
+def every_answer_has_the_shape_of_cephs_second_half(t):
+    """Together they take nearly the time limit of a test on a busy machine."""
+    compare_shapes(t, list(shapes.commands())[1::2])
+
+
+def compare_shapes(t, commands):
     pool = t.pool()
     t.clients.rados('-p', pool, 'put', 'obj1', '/etc/hostname')
     pg = t.clients.json('osd', 'map', pool, 'obj1')['pgid']
     wrong = []
-    for command in shapes.commands():
+    for command in commands:
         words = [pool if w == 'POOL' else pg if w == 'PG' else w for w in command.split()]
         if words[:2] == ['tell', 'mon.a']:
             words[1] = 'mon.' + t.clients.json('mon', 'dump')['mons'][0]['name']

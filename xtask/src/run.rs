@@ -138,7 +138,9 @@ impl Tally {
         if good {
             counts.passed += 1;
             println!("== {name}: ok, {took:.1} s");
-            said.lines().filter_map(repeated_test).for_each(|test| println!("   only at the second attempt: {test}"));
+            for (test, why) in repeated_tests(&said) {
+                println!("   only at the second attempt: {test}: {why:.300}");
+            }
         } else {
             counts.failed.push(name.to_owned());
             let lines: Vec<&str> = said.lines().collect();
@@ -193,7 +195,21 @@ fn test_time(line: &str) -> Option<(f64, String)> {
     Some((secs.trim().parse().ok()?, name.trim().to_owned()))
 }
 
-/// The name of a test that `tests/clients/run.py` reports as failed (`failed    1.2 s  module.test`), and then runs again.
-fn repeated_test(line: &str) -> Option<&str> {
-    Some(line.strip_prefix("failed ")?.split_once(" s  ")?.1)
+/// The tests that `tests/clients/run.py` reports as failed (`failed    1.2 s  module.test`), and then runs again: each name,
+/// and the last of the indented lines that say why.
+fn repeated_tests(said: &str) -> impl Iterator<Item = (&str, &str)> {
+    said.split("\nfailed ").skip(1).filter_map(|report| {
+        let mut lines = report.lines();
+        let name = lines.next()?.split_once(" s  ")?.1;
+        Some((name, lines.map_while(|line| line.strip_prefix("    ")).last().unwrap_or_default()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_repeated_test_is_named_with_its_first_error() {
+        let said = "+ run.py\nfailed   1.2 s  a.b\n    Traceback\n    \n    AssertionError: x\npassed   1.0 s  a.b\n";
+        assert_eq!(super::repeated_tests(said).collect::<Vec<_>>(), [("a.b", "AssertionError: x")]);
+    }
 }
