@@ -11,12 +11,14 @@
 //!
 //! The outcome of an operation without a reply is *unknown*: it may take effect at any time after it began, or never.
 //!
-//! The number of possible orders is exponential, but three facts make the search fast:
+//! The number of possible orders is exponential, but four facts make the search fast:
 //! - An operation that changes nothing (a read, an error) can be placed as soon as its result matches.
 //! - The versions in the replies give the order of writes, which must be the order in which they took effect.
-//! - So only unknown operations need guessing, and combinations that lead to the same state of the object are tried
-//!   only once.
+//! - A read reports the object's version, and every write raises it. That limits how many writes can precede the read.
+//! - So only unknown operations need guessing. Fewer guesses are tried first, and combinations that lead to the same
+//!   state of the object are tried only once.
 
+use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::fmt;
 use std::time::Duration;
@@ -96,6 +98,24 @@ impl History {
     }
 }
 
+impl Event {
+    /// The version that a successful write gave the object.
+    fn version_written(&self) -> Option<u64> {
+        match self.ended {
+            Some((_, Answer::Ok, version)) => Some(version),
+            _ => None,
+        }
+    }
+
+    /// The version that a successful read of the head reported.
+    fn version_read(&self) -> Option<u64> {
+        match self.ended {
+            Some((_, Answer::Read(..), version)) if self.op.contains(&Action::ReadAll) => Some(version),
+            _ => None,
+        }
+    }
+}
+
 /// Checks that no write overtook an earlier one of the same client.
 fn check_sent_order(events: &[&Event]) -> Result<(), String> {
     let mut newest: SortedMap<usize, (u64, u64, &Event)> = SortedMap::new();
@@ -112,28 +132,42 @@ fn check_sent_order(events: &[&Event]) -> Result<(), String> {
     Ok(())
 }
 
-/// The search gives up after this many steps, and considers the history invalid: a valid one needs few guesses, but an invalid
-/// one takes all orders of its unknown writes.
+/// The search gives up after this many steps, and considers the history invalid: a valid one needs few guesses between
+/// two reads, but an invalid one may take all orders of its unknown writes.
 const STEPS_MAX: usize = 200_000;
 
 /// The search for a valid order of one object's operations.
 struct Search<'a> {
     events: &'a [&'a Event],
     /// Successful writes by version.
-    by_version: Vec<usize>,
-    seen: HashSet<(Vec<u64>, u64)>,
-    steps: usize,
+    writes: Vec<usize>,
+    /// Successful reads of the head by version.
+    reads: Vec<usize>,
+    /// The attempts to continue; the last one is the most promising.
+    open: SortedMap<Rank, Attempt>,
+    /// How many attempts have been made.
+    attempts: usize,
+    seen: HashSet<(Vec<u64>, u64, u64)>,
     /// The longest valid order so far, for the error message.
     best: (usize, Vec<usize>, State),
 }
 
+/// An attempt is better if it explains more reads of the head, then if it guesses less, then if it is newer.
+type Rank = (usize, Reverse<usize>, usize);
+
 /// A partial order of operations.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Attempt {
     done: Vec<u64>,
     order: Vec<usize>,
     /// The number of successful writes in it.
     writes: usize,
+    /// The number of successful reads of the head in it.
+    reads: usize,
+    /// The number of unknown operations in it.
+    guesses: usize,
+    /// The lowest version that the object can have after it.
+    version: u64,
     /// All events before this one are in it, or unknown.
     first: usize,
     state: State,
@@ -152,35 +186,50 @@ impl Attempt {
 
 impl<'a> Search<'a> {
     fn new(events: &'a [&'a Event]) -> Self {
-        let version = |n: &usize| match &events[*n].ended {
-            Some((_, Answer::Ok, version)) => Some(*version),
-            _ => None,
+        let sorted_by = |version: fn(&Event) -> Option<u64>| {
+            let mut found: Vec<usize> = (0..events.len()).filter(|n| version(events[*n]).is_some()).collect();
+            found.sort_by_key(|n| version(events[*n]));
+            found
         };
-        let mut by_version: Vec<usize> = (0..events.len()).filter(|n| version(n).is_some()).collect();
-        by_version.sort_by_key(version);
-        Self { events, by_version, seen: HashSet::new(), steps: 0, best: (0, Vec::new(), None) }
+        Self {
+            events,
+            writes: sorted_by(Event::version_written),
+            reads: sorted_by(Event::version_read),
+            open: SortedMap::new(),
+            attempts: 0,
+            seen: HashSet::new(),
+            best: (0, Vec::new(), None),
+        }
     }
 
     fn run(mut self) -> Result<(), String> {
-        let words = self.events.len().div_ceil(64);
-        let start = Attempt { done: vec![0; words], order: Vec::new(), writes: 0, first: 0, state: None };
-        let mut stack = vec![start];
-        while let Some(mut attempt) = stack.pop() {
-            self.steps += 1;
-            if self.steps > STEPS_MAX {
+        let start = Attempt { done: vec![0; self.events.len().div_ceil(64)], ..Attempt::default() };
+        let mut next = vec![start];
+        loop {
+            for mut attempt in next {
+                if self.advance(&mut attempt) {
+                    return Ok(());
+                }
+                self.keep(attempt);
+            }
+            if self.attempts > STEPS_MAX {
                 return Err(format!("the search gave up after {STEPS_MAX} steps; {}", self.report()));
             }
-            if self.advance(&mut attempt) {
-                return Ok(());
-            }
-            if attempt.order.len() > self.best.0 || self.best.0 == 0 {
-                self.best = (attempt.order.len(), attempt.order.clone(), attempt.state.clone());
-            }
-            if self.seen.insert((attempt.done.clone(), model::digest_of(&attempt.state))) {
-                self.branch(&attempt, &mut stack);
-            }
+            let Some((_, attempt)) = self.open.pop_last() else { return Err(self.report()) };
+            next = self.successors(attempt);
         }
-        Err(self.report())
+    }
+
+    /// Remembers an attempt to continue it later, unless there was an equivalent one.
+    fn keep(&mut self, attempt: Attempt) {
+        self.attempts += 1;
+        let explained = attempt.order.len() - attempt.guesses;
+        if explained > self.best.0 {
+            self.best = (explained, attempt.order.clone(), attempt.state.clone());
+        }
+        if self.seen.insert((attempt.done.clone(), model::digest_of(&attempt.state), attempt.version)) {
+            self.open.insert((attempt.reads, Reverse(attempt.guesses), self.attempts), attempt);
+        }
     }
 
     /// The earliest end of an operation that has not been placed. Operations that began later must come after it.
@@ -221,6 +270,7 @@ impl<'a> Search<'a> {
                 }
                 if fits(answer, &model::apply(&attempt.state, &event.op).1) {
                     attempt.put(n);
+                    attempt.reads += usize::from(event.version_read().is_some());
                     moved = true;
                 }
             }
@@ -230,35 +280,29 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Adds the possible next steps: the next write by version, or any unknown operation.
-    fn branch(&self, attempt: &Attempt, stack: &mut Vec<Attempt>) {
-        let horizon = self.horizon(&mut attempt.clone());
-        for n in 0..self.events.len() {
-            let event = self.events[n];
-            if event.began > horizon {
-                break;
-            }
-            if event.ended.is_none() && !attempt.has(n) {
-                let (state, answer) = model::apply(&attempt.state, &event.op);
-                if answer == Answer::Ok && state != attempt.state {
-                    let mut next = attempt.clone();
-                    next.put(n);
-                    next.state = state;
-                    stack.push(next);
-                }
-            }
+    /// The possible next steps: the next write by version, or any unknown operation for which a version is left.
+    fn successors(&self, mut attempt: Attempt) -> Vec<Attempt> {
+        let horizon = self.horizon(&mut attempt);
+        let write = self.writes.get(attempt.writes).and_then(|n| Some((*n, self.events[*n].version_written()?)));
+        let read = self.reads.iter().find(|n| !attempt.has(**n)).and_then(|n| self.events[*n].version_read());
+        let highest = read.into_iter().chain(write.map(|(_, version)| version)).min().unwrap_or(u64::MAX);
+        let unknown = (0..self.events.len()).filter(|n| self.events[*n].ended.is_none() && !attempt.has(*n));
+        let steps = unknown.map(|n| (n, attempt.version + 1)).chain(write);
+        let possible = steps.filter(|(n, version)| self.events[*n].began <= horizon && *version <= highest);
+        possible.filter_map(|(n, version)| self.after_write(&attempt, n, version)).collect()
+    }
+
+    /// The attempt with one more write, unless that would fail or is a guess without effect.
+    fn after_write(&self, attempt: &Attempt, n: usize, version: u64) -> Option<Attempt> {
+        let is_guess = self.events[n].ended.is_none();
+        let (state, answer) = model::apply(&attempt.state, &self.events[n].op);
+        if answer != Answer::Ok || is_guess && state == attempt.state {
+            return None;
         }
-        // Pushed last, so tried first.
-        if let Some(n) = self.by_version.get(attempt.writes).filter(|n| self.events[**n].began <= horizon) {
-            let (state, answer) = model::apply(&attempt.state, &self.events[*n].op);
-            if answer == Answer::Ok {
-                let mut next = attempt.clone();
-                next.put(*n);
-                next.writes += 1;
-                next.state = state;
-                stack.push(next);
-            }
-        }
+        let mut next = Attempt { state, version, ..attempt.clone() };
+        next.put(n);
+        *if is_guess { &mut next.guesses } else { &mut next.writes } += 1;
+        Some(next)
     }
 
     fn report(&self) -> String {
@@ -323,10 +367,50 @@ mod tests {
         model::apply(&Some(model::Family::from(object).into()), &vec![Action::ReadAll]).1
     }
 
-    /// Records a read of the object.
+    /// Records a read of the object, with a version that leaves room for any number of writes.
     fn read(h: &mut History, answer: Answer) {
         let id = h.begins(ZERO, 9, "o", vec![Action::ReadAll]);
-        h.ends(id, answer, 0);
+        h.ends(id, answer, 1000);
+    }
+
+    /// A history with twelve appends of unknown outcome, whose orders are too many to try.
+    fn with_many_unknown() -> History {
+        let mut h = History::default();
+        for text in ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "x", "y"] {
+            h.begins(ZERO, 1, "o", append(text));
+        }
+        h
+    }
+
+    #[test]
+    fn the_few_unknown_writes_that_happened_are_found_among_many() {
+        for shown in ["0a", "a0", "5a2", "370a", "ya"] {
+            let mut h = with_many_unknown();
+            let id = h.begins(ZERO, 0, "o", append("a"));
+            h.ends(id, Answer::Ok, 500);
+            read(&mut h, sees(shown));
+            assert_eq!(h.check(), Ok(()), "{shown}");
+        }
+    }
+
+    #[test]
+    fn a_read_may_precede_a_concurrent_write_and_follow_an_unknown_one() {
+        let mut h = with_many_unknown();
+        let (reading, writing) = (h.begins(ZERO, 0, "o", vec![Action::ReadAll]), h.begins(ZERO, 0, "o", append("a")));
+        h.ends(reading, sees("4"), 15);
+        h.ends(writing, Answer::Ok, 16);
+        read(&mut h, sees("4a"));
+        assert_eq!(h.check(), Ok(()));
+    }
+
+    #[test]
+    fn a_read_whose_version_is_older_than_its_data_is_found() {
+        let mut h = History::default();
+        let id = h.begins(ZERO, 0, "o", append("a"));
+        h.ends(id, Answer::Ok, 2);
+        let id = h.begins(ZERO, 0, "o", vec![Action::ReadAll]);
+        h.ends(id, sees("a"), 1);
+        assert!(h.check().is_err());
     }
 
     #[test]
@@ -356,10 +440,7 @@ mod tests {
 
     #[test]
     fn a_lost_write_is_found_among_more_unknown_ones_than_can_be_tried() {
-        let mut h = History::default();
-        for text in ["1", "2", "3", "4", "5", "6", "7", "8", "9"] {
-            h.begins(ZERO, 1, "o", append(text));
-        }
+        let mut h = with_many_unknown();
         let id = h.begins(ZERO, 0, "o", append("a"));
         h.ends(id, Answer::Ok, 1);
         read(&mut h, sees(""));
