@@ -25,7 +25,7 @@ struct Shares {
     /// For each kind of scenario, and the first seed.
     seeds: u32,
     from: u32,
-    long_scenarios: &'static [(&'static str, &'static str)],
+    long_scenarios: &'static [Scenario],
     fuzz: u32,
 }
 
@@ -37,15 +37,18 @@ const DIRECT: &[&str] = &[];
 /// With direct I/O, without it, on raw devices, and with syncs that do nothing, where the test must notice the losses.
 const DISKS: &[&[&str]] = &[DIRECT, &["--no-direct"], &["--disks"], &["--lie"]];
 
-/// Names of scenarios, and the simulator's flags for them.
-const SCENARIOS: &[(&str, &str)] = &[("seeds", ""), ("seeds: monitors", "--mons"), ("seeds: wide", "--wide")];
+/// A name, the simulator's flag, and the most seeds to run. Without that limit, a faster machine would reach seeds that the
+/// author of a change has never run.
+type Scenario = (&'static str, &'static str, u32);
+
+const SCENARIOS: &[Scenario] = &[("seeds", "", 100), ("seeds: monitors", "--mons", 100), ("seeds: wide", "--wide", 12)];
 /// A seed takes up to a minute. The unit tests have a few.
-const LONG_SCENARIOS: &[(&str, &str)] = &[
-    ("seeds: long", "--long"),
-    ("seeds: sick disk", "--sick"),
-    ("seeds: full disks", "--full"),
-    ("seeds: salvage", "--salvage"),
-    ("seeds: explain", "--explain"),
+const LONG_SCENARIOS: &[Scenario] = &[
+    ("seeds: long", "--long", 12),
+    ("seeds: sick disk", "--sick", 12),
+    ("seeds: full disks", "--full", 12),
+    ("seeds: salvage", "--salvage", 100),
+    ("seeds: explain", "--explain", 6),
 ];
 
 const TEST: Shares =
@@ -214,9 +217,10 @@ fn opens_released(tally: &Tally) {
 fn computes(tally: &Tally, shares: Shares) {
     let [sweep, fuzz] = ["examples/sweep", "examples/spirula-fuzz"].map(|program| built(PROFILE, program));
     let (seconds, from) = (shares.seeds.to_string(), shares.from.to_string());
-    for (name, kind) in SCENARIOS.iter().chain(shares.long_scenarios) {
+    for (name, kind, seeds) in SCENARIOS.iter().chain(shares.long_scenarios) {
         let kind: &[&str] = if kind.is_empty() { &[] } else { &[*kind, "1"] };
-        tally.step(name, || run(&sweep, &[&["--seconds", &seconds, "--from", &from], kind].concat()));
+        let limits = ["--seconds", &seconds, "--seeds", &seeds.to_string(), "--from", &from];
+        tally.step(name, || run(&sweep, &[&limits, kind].concat()));
     }
     tally.step("fuzzing", || run(&fuzz, &[&shares.fuzz.to_string()]));
 }

@@ -1,8 +1,8 @@
 //! Runs random scenarios: `sweep [--seeds N] [--seconds N] [--from S] [--seed S] [--trace LINES] [--jobs N] [--mons 1]
 //! [--wide 1] [--long 1] [--sick 1] [--full 1] [--salvage 1] [--explain 1] [--bug NAME]`.
 //!
-//! With `--seconds`, new scenarios start until that time is over; with `--mons 1` the scenarios are those about
-//! monitors; with `--wide 1` clusters have many OSDs and PGs; with `--long 1` there are more faults, and maintenance;
+//! With `--seconds`, new scenarios start until that time is over or `--seeds` is reached; with `--mons 1` the scenarios
+//! are those about monitors; with `--wide 1` clusters have many OSDs and PGs; with `--long 1` there are more faults, and maintenance;
 //! `--sick 1` adds a disk that damages objects, `--full 1` disks that fill up; with `--salvage 1` all copies have bad
 //! blocks; with `--explain 1` what `explain` calls safe is carried out.
 //!
@@ -96,6 +96,7 @@ fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let limit = Duration::MAX;
     let mut args = Args { seeds: 300, limit, from: None, trace: 40, jobs: cores, kind: Kind::Usual, bug: None };
+    let mut seeds = None;
     while let Some(flag) = rest.next() {
         let value = rest.next()?;
         if flag == "--bug" {
@@ -104,7 +105,7 @@ fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
         }
         let value: u64 = value.parse().ok()?;
         match flag.as_str() {
-            "--seeds" => args.seeds = value,
+            "--seeds" => seeds = Some(value),
             "--seconds" => (args.seeds, args.limit) = (u64::MAX, Duration::from_secs(value)),
             "--from" => args.from = Some(value),
             "--seed" => (args.seeds, args.from) = (1, Some(value)),
@@ -116,7 +117,7 @@ fn args(mut rest: impl Iterator<Item = String>) -> Option<Args> {
             }
         }
     }
-    Some(args)
+    Some(Args { seeds: seeds.unwrap_or(args.seeds), ..args })
 }
 
 thread_local! {
@@ -221,6 +222,12 @@ fn one(seed: u64, args: &Args) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sweep_can_be_limited_by_both_time_and_seeds() {
+        let args = args("--seeds 7 --seconds 3".split_whitespace().map(str::to_owned)).expect("valid options");
+        assert_eq!((args.seeds, args.limit), (7, Duration::from_secs(3)));
+    }
 
     #[test]
     fn a_seed_is_run_again_with_the_same_scenarios() {
