@@ -121,6 +121,9 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     }
     /// Applies all changes and the mark atomically and durably.
     fn apply(&self, changes: &Overlay, mark: Mark) -> Result<(), KvError>;
+    /// Keeps [`Self::apply`] from reading older rows, which may be damaged. It then neither merges nor removes the rows of
+    /// dropped numbers, so this is only for a copy that will be discarded.
+    fn stop_reading_old_rows(&self) {}
     /// Takes a step towards giving back the space of removed rows, if the disk needs it or has needed it. `gain_min`:
     /// space is short, and so many bytes would help. Returns whether it took one; then [`Self::refresh`] must follow.
     fn tidy(&self, _gain_min: Option<u64>) -> Result<bool, KvError> {

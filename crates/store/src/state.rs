@@ -50,6 +50,8 @@ pub struct Options {
     pub discard: bool,
     /// How many threads compress a large write, including the one that submits it.
     pub compression_threads: usize,
+    /// The OSD's own objects may take the blocks that are kept for metadata. For tools that write one before they delete data.
+    pub uses_last_blocks: bool,
 }
 
 impl Default for Options {
@@ -64,6 +66,7 @@ impl Default for Options {
             share: Share::default(),
             discard: false,
             compression_threads: 1,
+            uses_last_blocks: false,
         }
     }
 }
@@ -430,7 +433,7 @@ impl Shared {
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
     /// the reserve.
     pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
-        self.spare_blocks_keeping(state, reserve(self.size) / 8)
+        self.spare_blocks_keeping(state, if self.options.uses_last_blocks { 0 } else { reserve(self.size) / 8 })
     }
 
     /// The same for spilled changes. They stay until a checkpoint has written them again as rows, which may be too large for

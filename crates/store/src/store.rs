@@ -49,6 +49,18 @@ pub enum StoreEvent {
 /// The main function of one of the store's threads.
 type Work = dyn Fn(&Committer) -> Result<(), String> + Send;
 
+/// The damage in spite of which a store is opened.
+#[derive(Clone, Copy)]
+struct Tolerated {
+    log: LogDamage,
+    /// Reads as few rows as possible. Only for a store whose writes stay in memory.
+    metadata: bool,
+}
+
+impl Tolerated {
+    const NOTHING: Self = Self { log: LogDamage::Refused, metadata: false };
+}
+
 /// Why a store did not open.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -315,9 +327,17 @@ impl Store {
     fn open_in_memory(dir: &Path, options: Options, damage: LogDamage) -> Result<Self, OpenError> {
         let superblock = Superblock::read(dir)?;
         let lock = superblock::lock(dir)?;
-        let devices = scratch::over(&open_existing(dir, &superblock, Access::Read)?);
-        tree::forget_damage(&*devices.kv)?;
-        let mut store = Self::open_with(devices, options, &dir.display().to_string(), &superblock, damage)?;
+        let on_disk = open_existing(dir, &superblock, Access::Read)?;
+        let open = |metadata| {
+            let devices = scratch::over(&on_disk);
+            tree::forget_damage(&*devices.kv)?;
+            let tolerated = Tolerated { log: damage, metadata };
+            Self::open_with(devices, options.clone(), &dir.display().to_string(), &superblock, tolerated)
+        };
+        let mut store = match open(false) {
+            Err(OpenError::Kv(_)) => open(true),
+            opened => opened,
+        }?;
         store._lock = Some(lock);
         Ok(store)
     }
@@ -332,7 +352,7 @@ impl Store {
         disk: &str,
         superblock: &Superblock,
     ) -> Result<Self, OpenError> {
-        let store = Self::open_with(devices, options, disk, superblock, LogDamage::Refused)?;
+        let store = Self::open_with(devices, options, disk, superblock, Tolerated::NOTHING)?;
         if let Layout::Raw(segments) = &store.reader.shared.devices.layout {
             store.check_upgraded(raw::generation::raise(segments));
         }
@@ -344,11 +364,14 @@ impl Store {
         options: Options,
         disk: &str,
         superblock: &Superblock,
-        damage: LogDamage,
+        tolerated: Tolerated,
     ) -> Result<Self, OpenError> {
         devices.volume.configure(options.share.clone(), 2 * reserve(superblock.size));
         let base = kv::open_verified(devices.kv.clone(), options.kv_cache_bytes)?;
-        let wal = recover_with(&devices, &*base, superblock, damage)?;
+        if tolerated.metadata {
+            base.stop_reading_old_rows();
+        }
+        let wal = recover_with(&devices, &*base, superblock, tolerated.log)?;
         let mark = base.mark()?;
         let mut layers = Layers::over(base);
         let Claimed { mut alloc, present, space } = find_blocks(&devices, &layers, superblock.size)?;
@@ -375,7 +398,7 @@ impl Store {
         layers.base_ids = mark.next_id;
         let state = State {
             alloc,
-            may_share_blocks: layers.base.may_have_rows(kv::Table::Shared)?,
+            may_share_blocks: tolerated.metadata || layers.base.may_have_rows(kv::Table::Shared)?,
             colls: read_colls(&layers)?,
             layers,
             backlog: Arc::default(),

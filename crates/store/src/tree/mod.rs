@@ -326,6 +326,10 @@ impl KvBase for TreeBase {
         writer.apply(changes, mark).inspect_err(|e| self.note_damage(e))
     }
 
+    fn stop_reading_old_rows(&self) {
+        self.lock().reads_old_rows = false;
+    }
+
     fn tidy(&self, gain_min: Option<u64>) -> Result<bool, KvError> {
         if self.is_damaged.load(Ordering::Relaxed) {
             return Ok(false);

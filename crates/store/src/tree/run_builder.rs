@@ -30,7 +30,7 @@ impl RunBuilder {
     }
 
     /// Begins a new segment if the present one has no space for a row; `false` if the new one has none either.
-    pub fn make_room(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<bool, KvError> {
+    fn make_room(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<bool, KvError> {
         if self.segment.len_with(key, value) <= self.len_max {
             return Ok(true);
         }
@@ -43,6 +43,18 @@ impl RunBuilder {
     /// Adds a row even if there seems to be no space: a checkpoint cannot leave any out.
     pub fn push(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<(), KvError> {
         self.make_room(writer, key, value)?;
+        self.append(writer, key, value)
+    }
+
+    /// Adds a row unless there is no space for it; returns whether it did.
+    pub fn try_push(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<bool, KvError> {
+        if !self.make_room(writer, key, value)? {
+            return Ok(false);
+        }
+        self.append(writer, key, value).map(|()| true)
+    }
+
+    fn append(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<(), KvError> {
         self.len_max = self.len_max.max(CELL);
         self.segment.push(key, value);
         if self.segment.is_full(writer.segment_bytes) { self.end_segment(writer) } else { Ok(()) }

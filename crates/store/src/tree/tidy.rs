@@ -42,8 +42,11 @@ impl Writer {
 
     /// Takes a step of the merges that checkpoints have left undone; `false` if there is none.
     fn continue_merges(&mut self) -> Result<bool, KvError> {
+        if self.unmerged == 0 {
+            return Ok(false);
+        }
         let mut next = Version::clone(&self.durable);
-        if self.unmerged == 0 || !self.merge(&mut next, STEP_BYTES)? {
+        if !self.merge(&mut next, STEP_BYTES)? {
             self.unmerged = 0;
             return Ok(false);
         }

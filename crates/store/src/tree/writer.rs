@@ -57,6 +57,8 @@ pub struct Writer {
     pub frees_dropped: bool,
     /// All runs are to be merged as soon as no other merge is in progress.
     pub is_merge_requested: bool,
+    /// See [`crate::kv::KvBase::stop_reading_old_rows`].
+    pub reads_old_rows: bool,
 }
 
 impl Writer {
@@ -77,6 +79,7 @@ impl Writer {
             tidying: None,
             frees_dropped: false,
             is_merge_requested: false,
+            reads_old_rows: true,
         }
     }
 
@@ -127,6 +130,9 @@ impl Writer {
         if bytes > 0 {
             next.runs.insert(0, added);
         }
+        if !self.reads_old_rows {
+            return self.commit(next);
+        }
         next.start_merges();
         let removed = self.unmerged.min(bytes.max(REMOVED_AT_ONCE));
         self.merge(&mut next, bytes + removed)?;
@@ -147,7 +153,8 @@ impl Writer {
         let mut key = Vec::new();
         for table in Table::ALL {
             let is_large = |id: &u64| table == Table::Omap && before.omap_bytes_at_least(*id) > large;
-            let (large_omaps, others): (Vec<_>, Vec<_>) = changes.drops(table).partition(is_large);
+            let (large_omaps, others): (Vec<_>, Vec<_>) =
+                changes.drops(table).filter(|_| self.reads_old_rows).partition(is_large);
             left_out.extend(large_omaps);
             let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, others);
             dropped.limit_to(self.room_to_merge() / 2);
@@ -163,7 +170,7 @@ impl Writer {
                     gone = dropped.next()?;
                 }
                 // Much is removed soon after it was written, log entries above all.
-                if value.is_some() || older.may_have(&key)? {
+                if value.is_some() || !self.reads_old_rows || older.may_have(&key)? {
                     run.push(self, &key, value)?;
                 }
             }
@@ -218,8 +225,7 @@ impl Writer {
             // If nothing older has the key, nobody must be told that it was removed.
             if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
                 let len = rows.key().len() + rows.value().map_or(0, <[u8]>::len);
-                if len <= room && run.make_room(self, rows.key(), rows.value())? {
-                    run.push(self, rows.key(), rows.value())?;
+                if len <= room && run.try_push(self, rows.key(), rows.value())? {
                     room = (room - len).min(run.room_left());
                 } else if len < CELL as usize || !Merge::has_row(&storage, current.clone(), 0..first, rows.key())? {
                     // A large row might never fit, but it is left out once a newer run has removed it.

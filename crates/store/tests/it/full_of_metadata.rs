@@ -90,6 +90,35 @@ fn removed_omaps_give_their_space_back_without_further_writes() {
     }
 }
 
+/// `store remove-pg` updates the OSD's superblock first, and is needed most when maps have taken all they may.
+#[test]
+fn a_tool_can_write_for_the_osd_when_the_osd_cannot() {
+    let [disk, _] = full_disks(16);
+    let write_for_osd = |store: &Store, n| {
+        let mut oid = object(n);
+        oid.hobj.pool = -1;
+        let taken = store.submit(0, &Transaction { ops: vec![write(oid, 4096)] });
+        store.commit_step().unwrap();
+        taken
+    };
+    let store = open(&disk);
+    let refused = (0..).find(|n| write_for_osd(&store, *n).is_err()).unwrap();
+    store.close().unwrap();
+    let store = open(&disk);
+    // Closing may have freed some blocks.
+    let refused = (refused..).find(|n| write_for_osd(&store, *n).is_err()).unwrap();
+    store.close().unwrap();
+
+    let (devices, superblock) = parts(&disk);
+    let options = Options { uses_last_blocks: true, ..Options::default() };
+    let store = Store::open_devices(devices, options, "sim", &superblock).unwrap();
+    write_for_osd(&store, refused).unwrap();
+    (1000..1020).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
+    store.close().unwrap();
+    check(&disk);
+    write_for_osd(&open(&disk), refused + 1).unwrap();
+}
+
 #[test]
 fn removed_omaps_are_replayed_on_a_full_disk() {
     for disk in full_disks(3900) {

@@ -25,9 +25,17 @@ fn store_with(dir: &Dir, change: impl Fn(u64, Bytes) -> TxOp) -> (Store, Vec<Byt
 }
 
 fn damage(dir: &Dir, file: &str, data: &[u8]) {
-    let (path, part) = (dir.0.join(file), &data[20_000..20_032]);
-    let at = fs::read(&path).unwrap().windows(part.len()).position(|w| w == part).expect("it was written");
-    fs::File::options().write(true).open(path).unwrap().write_all_at(&[!part[0]], at as u64).unwrap();
+    damage_part(dir, file, &data[20_000..20_032]);
+}
+
+fn damage_part(dir: &Dir, file: &str, part: &[u8]) {
+    let path = dir.0.join(file);
+    let (all, file) = (fs::read(&path).unwrap(), fs::File::options().write(true).open(path).unwrap());
+    // Merges leave old copies.
+    let places: Vec<usize> =
+        all.windows(part.len()).enumerate().filter(|(_, w)| *w == part).map(|(at, _)| at).collect();
+    assert!(!places.is_empty(), "it was not written");
+    places.into_iter().for_each(|at| file.write_all_at(&[!part[0]], at as u64).unwrap());
 }
 
 #[test]
@@ -45,6 +53,50 @@ fn metadata_that_is_known_to_be_damaged_hides_nothing_else() {
     assert_eq!(value(&store, 0).unwrap().unwrap(), values[0]);
     drop(store);
     assert!(matches!(Store::open_unthreaded(&dir.0, Options::default()), Err(OpenError::Kv(_))));
+}
+
+/// The checkpoint that ends a replay reads older rows: to merge them, or to remove those of a deleted omap.
+#[test]
+fn damaged_metadata_that_a_checkpoint_needs_hides_nothing_else() {
+    let set = |n, value| TxOp::OmapSet { coll: COLL, oid: object(n), keys: [("key".into(), value)].into() };
+    let value = |store: &Store, n| store.omap_values(COLL, &object(n), &["key".into()]).map(|v| v.into_values().next());
+    for removes in [false, true] {
+        let dir = Dir::new("rescue-checkpoint");
+        let (store, values) = store_with(&dir, set);
+        store.close().unwrap();
+        damage(&dir, "kv", &values[1]);
+        let fails_with = |round: &u64| {
+            let store = Store::open_unthreaded(&dir.0, Options::default()).unwrap();
+            let mut ops: Vec<TxOp> = (0..3).map(|n| set(10 * round + n, values[2].clone())).collect();
+            ops.extend(removes.then(|| TxOp::Remove { coll: COLL, oid: object(1) }));
+            store.submit(0, &Transaction { ops }).unwrap();
+            store.commit_step().unwrap();
+            store.close().is_err()
+        };
+        let last = (1..10).find(fails_with).expect("a checkpoint reads the damaged row");
+
+        let store = Store::open_read_only(&dir.0, Options::default()).unwrap();
+        assert_eq!(value(&store, 0).unwrap().unwrap(), values[0]);
+        assert_eq!(value(&store, 10 * last).unwrap().unwrap(), values[2], "only the log has this one");
+        assert_eq!(store.stat(COLL, &object(1)).unwrap().is_none(), removes);
+    }
+}
+
+/// To find out whether blocks are shared, opening a store reads the rows that follow the omaps.
+#[test]
+fn damage_after_the_last_omap_hides_nothing_else() {
+    let dir = Dir::new("rescue-last");
+    let set = |n, value| TxOp::OmapSet { coll: COLL, oid: object(n), keys: [("key".into(), value)].into() };
+    let (store, values) = store_with(&dir, set);
+    let write = TxOp::Write { coll: COLL, oid: object(7), off: 0, data: Bytes::from(vec![7; 4096]), fadvise: 0 };
+    let clone = TxOp::Clone { coll: COLL, oid: object(7), dest: object(8) };
+    let small: Bytes = values[0][..100].iter().map(|byte| byte ^ 0x55).collect();
+    store.submit(0, &Transaction { ops: vec![set(7, small.clone()), write, clone] }).unwrap();
+    store.close().unwrap();
+    damage_part(&dir, "kv", &small[..32]);
+
+    let store = Store::open_read_only(&dir.0, Options::default()).unwrap();
+    assert_eq!(store.whole_omap(COLL, &object(0)).unwrap()[0].1, values[0]);
 }
 
 #[test]
