@@ -176,11 +176,14 @@ fn power_that_fails_after_a_process_was_killed_loses_nothing_on_raw_devices() {
 
 #[test]
 fn no_crash_needs_what_was_discarded() {
-    for (seed, place) in (71..).zip([Place::Files, Place::Raw, Place::SmallDb]) {
-        let plan = Plan { discards: true, ..Plan::new(seed, place, 400) };
+    let discards_something = |plan: &Plan| {
         let disk = plan.disk();
         plan.apply(&disk, 0);
-        assert!(disk.discarded() > 0, "{place:?}");
+        disk.discarded() > 0
+    };
+    for (first, place) in (71..).zip([Place::Files, Place::Raw, Place::SmallDb]) {
+        let mut plans = (first..first + 10).map(|seed| Plan { discards: true, ..Plan::new(seed, place, 400) });
+        let plan = plans.find(discards_something).unwrap_or_else(|| panic!("{place:?} discards nothing"));
         plan.crash_everywhere(CrashLoss::All, None, 173).unwrap();
     }
 }

@@ -47,6 +47,25 @@ fn split_or_merge(rng: &mut Rng) -> Vec<TxOp> {
     }
 }
 
+/// As recovery replaces an object: its new parts arrive in a temporary collection, and later get the rest from the old copy.
+/// Refused if these steps are out of turn.
+fn recovery_step(rng: &mut Rng) -> Vec<TxOp> {
+    let (temp, oid) = (Coll::Temp(PgId::new(1, 0).into()), object(2));
+    if rng.below(2) == 0 {
+        let write = TxOp::Write { coll: temp, oid, off: offset(rng), data: data(rng, 50_000), fadvise: 0 };
+        return vec![TxOp::MkColl { coll: temp, bits: 0 }, write];
+    }
+    let (old, off) = (GHObject { generation: 0, ..oid.clone() }, offset(rng));
+    vec![
+        TxOp::Touch { coll: pg(0), oid: oid.clone() },
+        TxOp::MoveRename { coll: pg(0), oid: oid.clone(), dest_coll: temp, dest: old.clone() },
+        TxOp::CloneRange { coll: temp, oid: old.clone(), dest: oid.clone(), off, len: length(rng), dest_off: off },
+        TxOp::Remove { coll: temp, oid: old },
+        TxOp::MoveRename { coll: temp, oid: oid.clone(), dest_coll: pg(0), dest: oid },
+        TxOp::RmColl { coll: temp },
+    ]
+}
+
 pub fn object(n: u64) -> GHObject {
     let oid = format!("object{n}").as_str().into();
     HObject { pool: 1, hash: (n as u32).wrapping_mul(0x9e37_79b9), snap: SNAP_HEAD, oid, ..HObject::default() }.into()
@@ -241,8 +260,10 @@ pub fn op(rng: &mut Rng) -> TxOp {
 
 pub fn txn(rng: &mut Rng) -> Transaction {
     let mut ops: Vec<TxOp> = (0..1 + rng.below(4)).map(|_| op(rng)).collect();
-    if rng.below(8) == 0 {
-        ops.extend(split_or_merge(rng));
+    match rng.below(8) {
+        0 => ops.extend(split_or_merge(rng)),
+        1 => ops.extend(recovery_step(rng)),
+        _ => {}
     }
     Transaction { ops }
 }
@@ -295,4 +316,18 @@ pub fn apply_both(store: &Store, model: &mut MemStore, token: u64, txn: &Transac
         }
         (a, b) => panic!("the store says {a:?}, the model {b:?} to {txn:?}"),
     }
+}
+
+#[test]
+fn random_transactions_complete_recoveries() {
+    let (mut model, mut rng, mut completed) = (MemStore::default(), Rng(1), 0);
+    model.apply(&first_txn()).unwrap();
+    for txn in (0..400).map(|_| txn(&mut rng)) {
+        let mut next = model.clone();
+        if next.apply(&txn).is_ok() {
+            model = next;
+            completed += usize::from(matches!(txn.ops.last(), Some(TxOp::RmColl { .. })));
+        }
+    }
+    assert!(completed >= 3, "only {completed}");
 }
