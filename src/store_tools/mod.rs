@@ -13,6 +13,15 @@ use os::{Coll, ObjectRead, Transaction};
 use store::{DevicePaths, OpenError, Options, Store, Superblock, SuperblockError};
 use types::{PgId, SpgId};
 
+/// What a command does to a store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Preview,
+    Change,
+    /// Deletes data, even if the store is so full that its OSD does not start.
+    MakeRoom,
+}
+
 /// Runs a command, and returns its exit code.
 pub fn run(command: &StoreCommand) -> Result<i32> {
     match command {
@@ -125,14 +134,21 @@ fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<Store> {
     .map_err(|e| cannot_open(&dir, e))
 }
 
-/// Opens a store to change it. A preview must not convert it to a format that its OSD may not know yet.
-fn open(at: &StoreArg, is_preview: bool) -> Result<Store> {
+/// Opens a store to change it, and returns it with the result of `check`. Neither a preview nor a command that `check` refuses
+/// may convert the store to a format that its OSD may not know yet.
+fn open<T>(at: &StoreArg, mode: Mode, check: impl Fn(&Store) -> Result<T>) -> Result<(Store, T)> {
     let dir = store_dir(&at.dir)?;
     check_owner(&at.dir, &dir)?;
-    if is_preview {
-        return open_read_only(at);
+    if mode != Mode::Preview && Superblock::will_be_converted(&dir) {
+        check(&open_read_only(at)?)?;
     }
-    Store::open_unthreaded(&dir, Options::default()).map_err(|e| cannot_open(&dir, e))
+    let options = Options { uses_last_blocks: mode == Mode::MakeRoom, ..Options::default() };
+    let store = match mode {
+        Mode::Preview => open_read_only(at)?,
+        Mode::Change | Mode::MakeRoom => Store::open_unthreaded(&dir, options).map_err(|e| cannot_open(&dir, e))?,
+    };
+    let checked = check(&store)?;
+    Ok((store, checked))
 }
 
 /// Refuses the store of another OSD than its folder is named after: disks and mounts can change places.
@@ -162,6 +178,14 @@ fn pg_in(store: &dyn ObjectRead, pgid: &str) -> Result<SpgId> {
         bail!("no PG {id} in this store; `spirula store list` shows its PGs");
     }
     Ok(id)
+}
+
+/// A map says where a PG belongs, but not whether its data has arrived there.
+fn how_to_check_copies(whoami: i32, pgid: &str) -> String {
+    format!(
+        "they may not have all of its data yet: unless `ceph pg {pgid} query` shows the PG active and without unfound objects \
+         while osd.{whoami} is stopped, this may be the last copy, so export it first"
+    )
 }
 
 /// Submits and commits one transaction.

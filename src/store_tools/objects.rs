@@ -9,7 +9,7 @@ use pg::export_import;
 use store::Store;
 use types::{GHObject, SpgId};
 
-use super::{commit, open, pg_in};
+use super::{Mode, commit, how_to_check_copies, open, pg_in};
 
 const CORRUPT_BYTES: usize = 4096;
 
@@ -65,7 +65,8 @@ pub fn list(store: &Store, pgid: &str) -> Result<i32> {
     Ok(0)
 }
 
-fn find(store: &Store, id: SpgId, which: &Which<'_>) -> Result<GHObject> {
+fn find(store: &Store, pgid: &str, which: &Which<'_>) -> Result<(SpgId, GHObject)> {
+    let id = pg_in(store, pgid)?;
     let mut found = Vec::new();
     export_import::for_each_object::<ReadError>(store, Coll::Pg(id), |oid| {
         if which.matches(&oid) {
@@ -74,16 +75,16 @@ fn find(store: &Store, id: SpgId, which: &Which<'_>) -> Result<GHObject> {
         Ok(())
     })?;
     match (found.pop(), found.is_empty()) {
-        (Some(oid), true) => Ok(oid),
+        (Some(oid), true) => Ok((id, oid)),
         (None, _) => bail!("no object '{}' in PG {id}; `spirula store list` shows its objects", which.name),
         (Some(_), false) => bail!("PG {id} has several objects '{}', with different locator keys", which.name),
     }
 }
 
 pub fn remove(at: &StoreArg, pgid: &str, which: &Which<'_>, yes: bool) -> Result<i32> {
-    let store = open(at, !yes)?;
-    let id = pg_in(&store, pgid)?;
-    let (coll, oid) = (Coll::Pg(id), find(&store, id, which)?);
+    let mode = if yes { Mode::Change } else { Mode::Preview };
+    let (store, (id, oid)) = open(at, mode, |store| find(store, pgid, which))?;
+    let coll = Coll::Pg(id);
     let offline = Offline::open(&store)?;
     let whoami = offline.superblock.whoami;
     let keys = store.whole_omap(coll, &oid).map_or(0, |keys| keys.len());
@@ -106,6 +107,9 @@ pub fn remove(at: &StoreArg, pgid: &str, which: &Which<'_>, yes: bool) -> Result
              restore this one",
             others.join(", osd.")
         ),
+    }
+    if !others.is_empty() {
+        cli::say!("{}", how_to_check_copies(whoami, pgid));
     }
     if !yes {
         cli::say!("nothing was removed; use --yes to remove it");
@@ -131,10 +135,8 @@ pub enum Damage<'a> {
 }
 
 pub fn corrupt(at: &StoreArg, pgid: &str, which: &Which<'_>, damage: &Damage<'_>) -> Result<i32> {
-    let store = open(at, false)?;
-    let id = pg_in(&store, pgid)?;
+    let (store, (id, oid)) = open(at, Mode::Change, |store| find(store, pgid, which))?;
     let (coll, object) = (Coll::Pg(id), which.name);
-    let oid = find(&store, id, which)?;
     let set =
         |name: &str, value: Bytes| TxOp::SetAttrs { coll, oid: oid.clone(), attrs: [(name.into(), value)].into() };
     let op = match damage {

@@ -11,8 +11,9 @@ use os::ObjectRead;
 use osd::offline::Offline;
 use pg::export_import;
 use store::Store;
+use types::SpgId;
 
-use super::{commit, open, pg_in};
+use super::{Mode, commit, how_to_check_copies, open, pg_in};
 
 pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> Result<i32> {
     let id = pg_in(store, pgid)?;
@@ -25,7 +26,18 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
     let totals = write(store, origin, &out.file, skip_unreadable)?;
     out.finish().with_context(cannot_create)?;
     cli::say!("exported PG {pgid} to {}: {totals}", file.display());
+    warn_if_partial(store, id);
     Ok(0)
+}
+
+/// Warns about a copy that was still being recovered, so that nobody discards the other copies because of it.
+fn warn_if_partial(store: &Store, id: SpgId) {
+    let why = match export_import::summary(id, store) {
+        Ok(copy) if copy.info.is_incomplete() => "it was still being backfilled".to_owned(),
+        Ok(copy) if copy.missing > 0 => format!("it lacks the newest version of {} objects", copy.missing),
+        _ => return,
+    };
+    cli::complain!("this copy has only part of PG {id}: {why}; keep the other copies");
 }
 
 fn write(
@@ -57,10 +69,13 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     // Checks the whole file before anything is written.
     let (head, totals) = export_import::check(read()?).with_context(|| format!("cannot import {}", file.display()))?;
     let pgid = head.pgid.pgid;
-    let store = open(at, dry_run)?;
+    let admit = |store: &Store| {
+        let admitted = Offline::open(store)?.admit(&head, force);
+        admitted.with_context(|| format!("cannot import PG {pgid}"))
+    };
+    let (store, admitted) = open(at, if dry_run { Mode::Preview } else { Mode::Change }, admit)?;
     let offline = Offline::open(&store)?;
     let whoami = offline.superblock.whoami;
-    let admitted = offline.admit(&head, force).with_context(|| format!("cannot import PG {pgid}"))?;
     if dry_run {
         cli::say!("PG {pgid} of osd.{} can be imported into osd.{whoami}: {totals}", head.whoami);
         let free = room(&store);
@@ -91,6 +106,7 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
         bail!("PG {pgid} does not fit on osd.{whoami}, which is as it was: import it into an OSD with more free space");
     }
     imported?;
+    warn_if_partial(&store, head.pgid);
     store.close()?;
     cli::say!("imported PG {pgid} of osd.{} into osd.{whoami}: {totals}", head.whoami);
     cli::say!(
@@ -109,8 +125,7 @@ fn room(store: &Store) -> u64 {
 }
 
 pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
-    let store = open(at, !yes)?;
-    let id = pg_in(&store, pgid)?;
+    let (store, id) = open(at, if yes { Mode::MakeRoom } else { Mode::Preview }, |store| pg_in(store, pgid))?;
     let offline = Offline::open(&store)?;
     let mut objects = 0_u64;
     export_import::for_each_object::<os::ReadError>(&store, os::Coll::Pg(id), |_| {
@@ -125,7 +140,7 @@ pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
     let others: Vec<_> = offline.acting(id.pgid).into_iter().filter(|o| *o != whoami).map(|o| o.to_string()).collect();
     let others = match others.is_empty() {
         true => "no other OSD: this may be the last copy, so export it first".to_owned(),
-        false => format!("osd.{}", others.join(", osd.")),
+        false => format!("osd.{}\n{}", others.join(", osd."), how_to_check_copies(whoami, pgid)),
     };
     cli::say!("osd.{whoami} has {objects} objects of PG {pgid} ({version})");
     cli::say!("other OSDs of the PG at epoch {}: {others}", offline.map.epoch);

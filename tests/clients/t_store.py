@@ -1,6 +1,8 @@
 """`spirula store`: what can be done with a stopped OSD's store."""
+import gzip
 import json
 import os
+import pathlib
 import tempfile
 
 from cluster import Cluster, run
@@ -111,6 +113,44 @@ def a_removed_copy_does_not_stand_in_for_the_other_one_with_the_newest_writes(t)
         c.wait('the PG to be down', lambda: 'down' in c.pg_state(pgid))
         c.start('osd.1')
         assert c.get('p', 'o') == b'new'
+
+
+@test
+def partial_copies_are_not_taken_for_whole_ones(t):
+    with Lab(t.binary, SHORT_LOG) as c, tempfile.TemporaryDirectory() as d:
+        c.pool('p', pgs=1, size=2, min_size=1)
+        for n in range(20):
+            c.put('p', 'o%d' % n, b'data')
+        c.wait_clean()
+        pgid, (whole, old) = c.where('p', 'o0')
+        new = 3 - whole - old
+        c.ceph('osd', 'set', 'nobackfill')
+        c.stop('osd.%d' % old)
+        c.ceph('osd', 'out', old)
+        c.wait('the PG to go on', lambda: 'backfill' in c.pg_state(pgid))
+        c.put('p', 'o0', b'newer')
+        for osd in (new, whole):
+            c.stop('osd.%d' % osd)
+        assert 'only part' not in c.store('export', whole, pgid, os.path.join(d, 'whole')).errors
+        part = os.path.join(d, 'part')
+        one_line(c.store('export', new, pgid, part), 'only part of PG ' + pgid, 'backfilled')
+        for osd in (new, whole):
+            assert 'may be the last copy' in c.store('remove-pg', osd, pgid).text
+        c.store('remove-pg', new, pgid, '--yes')
+        one_line(c.store('import', new, part), 'only part of PG ' + pgid)
+
+
+@test
+def a_refused_command_does_not_convert_an_old_store(t):
+    recorded = pathlib.Path(__file__).parents[2] / 'crates/store/testdata/format-2'
+    with tempfile.TemporaryDirectory() as d:
+        files = {name: gzip.decompress((recorded / (name + '.gz')).read_bytes()) for name in ('block', 'kv', 'wal')}
+        files['superblock'] = (recorded / 'superblock').read_bytes()
+        for name, data in files.items():
+            pathlib.Path(d, name).write_bytes(data)
+        for verb, *args in (['remove-pg', '9.9'], ['remove-object', '9.9', 'o']):
+            one_line(run([t.binary, 'store', verb, '--dir', d, *args, '--yes']), 'no PG 9.9')
+            assert all(pathlib.Path(d, name).read_bytes() == data for name, data in files.items()), verb
 
 
 @test
