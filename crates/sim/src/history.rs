@@ -21,6 +21,7 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::fmt;
+use std::rc::Rc;
 use std::time::Duration;
 
 use sorted::SortedMap;
@@ -143,8 +144,9 @@ struct Search<'a> {
     writes: Vec<usize>,
     /// Successful reads of the head by version.
     reads: Vec<usize>,
-    /// The attempts to continue; the last one is the most promising.
-    open: SortedMap<Rank, Attempt>,
+    /// The attempts to continue; the last one is the most promising. Each is kept as the step that leads to it, because
+    /// thousands of copies of a large object would take gigabytes.
+    open: SortedMap<Rank, (Rc<Attempt>, Step)>,
     /// How many attempts have been made.
     attempts: usize,
     seen: HashSet<(Vec<u64>, u64, u64)>,
@@ -154,6 +156,9 @@ struct Search<'a> {
 
 /// An attempt is better if it explains more reads of the head, then if it guesses less, then if it is newer.
 type Rank = (usize, Reverse<usize>, usize);
+
+/// A write to place next, and the lowest version that the object has after it.
+type Step = (usize, u64);
 
 /// A partial order of operations.
 #[derive(Clone, Default)]
@@ -203,32 +208,31 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self) -> Result<(), String> {
-        let start = Attempt { done: vec![0; self.events.len().div_ceil(64)], ..Attempt::default() };
-        let mut next = vec![start];
-        loop {
-            for mut attempt in next {
-                if self.advance(&mut attempt) {
-                    return Ok(());
-                }
-                self.keep(attempt);
+        let mut attempt = Attempt { done: vec![0; self.events.len().div_ceil(64)], ..Attempt::default() };
+        while !self.advance(&mut attempt) {
+            if attempt.order.len() - attempt.guesses > self.best.0 {
+                self.best = (attempt.order.len() - attempt.guesses, attempt.order.clone(), attempt.state.clone());
             }
             if self.attempts > STEPS_MAX {
                 return Err(format!("the search gave up after {STEPS_MAX} steps; {}", self.report()));
             }
-            let Some((_, attempt)) = self.open.pop_last() else { return Err(self.report()) };
-            next = self.successors(attempt);
+            let steps = self.steps_from(&mut attempt);
+            let before = Rc::new(attempt);
+            steps.into_iter().for_each(|step| self.keep(&before, step));
+            let next = self.open.pop_last().and_then(|(_, (before, step))| self.after(&before, step));
+            attempt = next.ok_or_else(|| self.report())?;
         }
+        Ok(())
     }
 
-    /// Remembers an attempt to continue it later, unless there was an equivalent one.
-    fn keep(&mut self, attempt: Attempt) {
+    /// Remembers a step, unless it is impossible or an equivalent one is known.
+    fn keep(&mut self, before: &Rc<Attempt>, step: Step) {
+        let Some(mut attempt) = self.after(before, step) else { return };
+        self.advance(&mut attempt);
         self.attempts += 1;
-        let explained = attempt.order.len() - attempt.guesses;
-        if explained > self.best.0 {
-            self.best = (explained, attempt.order.clone(), attempt.state.clone());
-        }
-        if self.seen.insert((attempt.done.clone(), model::digest_of(&attempt.state), attempt.version)) {
-            self.open.insert((attempt.reads, Reverse(attempt.guesses), self.attempts), attempt);
+        let rank = (attempt.reads, Reverse(attempt.guesses), self.attempts);
+        if self.seen.insert((attempt.done, model::digest_of(&attempt.state), attempt.version)) {
+            self.open.insert(rank, (before.clone(), step));
         }
     }
 
@@ -281,19 +285,18 @@ impl<'a> Search<'a> {
     }
 
     /// The possible next steps: the next write by version, or any unknown operation for which a version is left.
-    fn successors(&self, mut attempt: Attempt) -> Vec<Attempt> {
-        let horizon = self.horizon(&mut attempt);
+    fn steps_from(&self, attempt: &mut Attempt) -> Vec<Step> {
+        let horizon = self.horizon(attempt);
         let write = self.writes.get(attempt.writes).and_then(|n| Some((*n, self.events[*n].version_written()?)));
         let read = self.reads.iter().find(|n| !attempt.has(**n)).and_then(|n| self.events[*n].version_read());
         let highest = read.into_iter().chain(write.map(|(_, version)| version)).min().unwrap_or(u64::MAX);
         let unknown = (0..self.events.len()).filter(|n| self.events[*n].ended.is_none() && !attempt.has(*n));
         let steps = unknown.map(|n| (n, attempt.version + 1)).chain(write);
-        let possible = steps.filter(|(n, version)| self.events[*n].began <= horizon && *version <= highest);
-        possible.filter_map(|(n, version)| self.after_write(&attempt, n, version)).collect()
+        steps.filter(|(n, version)| self.events[*n].began <= horizon && *version <= highest).collect()
     }
 
     /// The attempt with one more write, unless that would fail or is a guess without effect.
-    fn after_write(&self, attempt: &Attempt, n: usize, version: u64) -> Option<Attempt> {
+    fn after(&self, attempt: &Attempt, (n, version): Step) -> Option<Attempt> {
         let is_guess = self.events[n].ended.is_none();
         let (state, answer) = model::apply(&attempt.state, &self.events[n].op);
         if answer != Answer::Ok || is_guess && state == attempt.state {
