@@ -103,7 +103,9 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
             export_import::remove_pg(head.pgid, &store, submit)?;
         }
         store.close()?;
-        bail!("PG {pgid} does not fit on osd.{whoami}, which is as it was: import it into an OSD with more free space");
+        bail!(
+            "PG {pgid} does not fit on osd.{whoami}, and was removed again: import it into an OSD with more free space"
+        );
     }
     imported?;
     warn_if_partial(&store, head.pgid);

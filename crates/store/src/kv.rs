@@ -132,6 +132,8 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     /// Lets [`Self::tidy`] merge all rows once, however little that frees.
     fn request_compaction(&self) {}
     fn set_cache_bytes(&self, _bytes: usize) {}
+    /// Tells how much space merges can rely on when the disk is full.
+    fn set_reserve(&self, _bytes: u64) {}
     fn refresh(&self) -> Result<(), KvError>;
     fn mark(&self) -> Result<Mark, KvError>;
     /// Verifies everything; `false` if something is damaged that can be rebuilt.

@@ -211,19 +211,23 @@ pub fn find_blocks(devices: &Devices, layers: &Layers, size: u64) -> Result<Clai
             return Ok(counted);
         }
     };
-    // Release builds open a store with damaged rows, so these must too.
-    let counted = cfg!(debug_assertions).then(|| claim_blocks(layers, size));
-    if let Some(counted) = counted.filter(|counted| !matches!(counted, Err(OpenError::Kv(KvError::Damaged(_))))) {
-        let counted = counted?;
-        let mut stored = used.clone();
-        stored.insert(0);
-        assert!(*counted.alloc.bitmap() == stored, "the checkpoint has the blocks of all objects");
-        // Which pool a block belongs to that is shared between pools depends on the order.
-        let sums = [&counted.space, &space].map(|space| (space.blocks(), space.total()));
-        assert_eq!(sums[0], sums[1], "the checkpoint has the space of all objects: {:?}, {space:?}", counted.space);
-    }
     let alloc = Allocator::with(size / BLOCK, used).ok_or(OpenError::BlocksBeyondEnd)?;
     Ok(Claimed { alloc, present: None, space })
+}
+
+/// Asserts that the objects have the blocks that [`find_blocks`] found. It reads all rows, so it is for tests.
+pub fn check_blocks(found: &Claimed, layers: &Layers, size: u64) -> Result<(), OpenError> {
+    let counted = match claim_blocks(layers, size) {
+        // Release builds open a store with damaged rows, so these must too.
+        Err(OpenError::Kv(KvError::Damaged(_))) => return Ok(()),
+        counted => counted?,
+    };
+    assert!(counted.alloc.bitmap() == found.alloc.bitmap(), "the checkpoint has the blocks of all objects");
+    // Which pool a block belongs to that is shared between pools depends on the order.
+    let (all, stored) = (&counted.space, &found.space);
+    let sums = [all, stored].map(|space| (space.blocks(), space.total()));
+    assert_eq!(sums[0], sums[1], "the checkpoint has the space of all objects: {all:?}, {stored:?}");
+    Ok(())
 }
 
 /// Goes through all objects to find the blocks in use.

@@ -26,7 +26,7 @@ use crate::priority;
 use crate::raw::{self, DeviceError, DevicePaths, SharedAllocator};
 use crate::reader::Reader;
 use crate::record::{Meta, Record};
-use crate::recover::{Claimed, find_blocks, open_existing, read_colls, recover_with};
+use crate::recover::{Claimed, check_blocks, find_blocks, open_existing, read_colls, recover_with};
 use crate::scratch;
 use crate::stage::{Changes, Stage, SubmitError};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
@@ -368,13 +368,20 @@ impl Store {
     ) -> Result<Self, OpenError> {
         devices.volume.configure(options.share.clone(), 2 * reserve(superblock.size));
         let base = kv::open_verified(devices.kv.clone(), options.kv_cache_bytes)?;
+        let on_volume = devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.total);
+        base.set_reserve(reserve(superblock.size.min(on_volume.unwrap_or(u64::MAX))));
         if tolerated.metadata {
             base.stop_reading_old_rows();
         }
         let wal = recover_with(&devices, &*base, superblock, tolerated.log)?;
         let mark = base.mark()?;
         let mut layers = Layers::over(base);
-        let Claimed { mut alloc, present, space } = find_blocks(&devices, &layers, superblock.size)?;
+        let found = find_blocks(&devices, &layers, superblock.size)?;
+        // If old rows are not read, those of deleted objects stay.
+        if cfg!(debug_assertions) && !tolerated.metadata {
+            check_blocks(&found, &layers, superblock.size)?;
+        }
+        let Claimed { mut alloc, present, space } = found;
         let unowned = alloc.used() - 1 - space.blocks();
         match devices.layout.is_raw() {
             true => alloc.mark_written(devices.block.allocated() / BLOCK),
@@ -480,7 +487,7 @@ impl Store {
             |gives_up| self.committer.reclaim(!self.threads.is_empty(), gives_up).map_err(SubmitError::Failed);
         // That may take for ever, and the caller has reads to serve.
         let is_stuck: &dyn Fn() -> bool = &|| shared.waits_for_space();
-        if shared.is_most_space_quarantined() && !is_stuck() {
+        if (shared.is_checkpoint_urgent() || shared.is_most_space_quarantined()) && !is_stuck() {
             reclaim(is_stuck)?;
         }
         match self.try_submit(token, txn, &packed) {

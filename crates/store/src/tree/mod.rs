@@ -349,6 +349,10 @@ impl KvBase for TreeBase {
         self.divide_cache();
     }
 
+    fn set_reserve(&self, bytes: u64) {
+        self.lock().fit_segments_to(bytes);
+    }
+
     fn refresh(&self) -> Result<(), KvError> {
         let durable = self.lock().durable.clone();
         let view = Arc::new(View::of(durable));

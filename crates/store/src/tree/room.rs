@@ -16,8 +16,15 @@ const GAPS_FIRST_BELOW: u64 = 64 << 20;
 const GAP_MIN: u64 = 4 * CELL;
 /// What a commit's segments may add to the manifest.
 const MANIFEST_GROWTH: u64 = CELL / 2;
+/// A merge frees a segment only when it has copied all of it, so it may need space for one of each run, and then some.
+const SEGMENTS_PER_RESERVE: u64 = 16;
 
 impl Writer {
+    /// Makes the segments of a small disk so small that its reserve is enough for a merge.
+    pub fn fit_segments_to(&mut self, reserve: u64) {
+        self.segment_bytes = self.segment_bytes.min((reserve / SEGMENTS_PER_RESERVE).max(GAP_MIN) as usize);
+    }
+
     /// How much a merge may write. Half is left for the ends of gaps, and for what the commit writes.
     pub fn room_to_merge(&self) -> usize {
         let device = self.storage.device();

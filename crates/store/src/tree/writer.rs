@@ -35,7 +35,7 @@ const FREE_END_MAX: u64 = 16 << 20;
 pub struct Writer {
     pub storage: Arc<Storage>,
     pub cells: Cells,
-    /// [`SEGMENT_BYTES`], unless a test needs more.
+    /// [`SEGMENT_BYTES`], unless the disk is small or a test needs more.
     pub segment_bytes: usize,
     /// How much was written since the last sync.
     unsynced: usize,

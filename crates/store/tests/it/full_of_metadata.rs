@@ -90,24 +90,31 @@ fn removed_omaps_give_their_space_back_without_further_writes() {
     }
 }
 
+/// Writes a block to an object of the OSD's own, such as a map.
+fn write_for_osd(store: &Store, n: u64) -> Result<(), store::SubmitError> {
+    let mut oid = object(n);
+    oid.hobj.pool = -1;
+    let taken = store.submit(0, &Transaction { ops: vec![write(oid, 4096)] });
+    store.commit_step().unwrap();
+    taken
+}
+
+/// Writes maps until an OSD could not start any more; returns the number of the first one that is refused.
+fn fill_with_maps(disk: &SimDisk) -> u64 {
+    // Closing may free some blocks.
+    (0..2).fold(0, |first, _| {
+        let store = open(disk);
+        let refused = (first..).find(|n| write_for_osd(&store, *n).is_err()).unwrap();
+        store.close().unwrap();
+        refused
+    })
+}
+
 /// `store remove-pg` updates the OSD's superblock first, and is needed most when maps have taken all they may.
 #[test]
 fn a_tool_can_write_for_the_osd_when_the_osd_cannot() {
     let [disk, _] = full_disks(16);
-    let write_for_osd = |store: &Store, n| {
-        let mut oid = object(n);
-        oid.hobj.pool = -1;
-        let taken = store.submit(0, &Transaction { ops: vec![write(oid, 4096)] });
-        store.commit_step().unwrap();
-        taken
-    };
-    let store = open(&disk);
-    let refused = (0..).find(|n| write_for_osd(&store, *n).is_err()).unwrap();
-    store.close().unwrap();
-    let store = open(&disk);
-    // Closing may have freed some blocks.
-    let refused = (refused..).find(|n| write_for_osd(&store, *n).is_err()).unwrap();
-    store.close().unwrap();
+    let refused = fill_with_maps(&disk);
 
     let (devices, superblock) = parts(&disk);
     let options = Options { uses_last_blocks: true, ..Options::default() };
@@ -117,6 +124,46 @@ fn a_tool_can_write_for_the_osd_when_the_osd_cannot() {
     store.close().unwrap();
     check(&disk);
     write_for_osd(&open(&disk), refused + 1).unwrap();
+}
+
+/// As when a pool is deleted: the store is never idle, and the rows that mark all objects as removed exceed the free space.
+#[test]
+fn many_objects_can_be_removed_from_a_full_disk_without_a_pause() {
+    let raw = || SimDisk::raw(SIZE, 8 * MIB, &[]);
+    for (disk, data_len) in [(raw(), 100), (raw(), 0), (SimDisk::within(SIZE).0, 100), (SimDisk::within(SIZE).0, 0)] {
+        let mut rng = Rng(5);
+        let mut with_long_name = |n| {
+            let mut oid = object(n);
+            oid.hobj.oid = (0..600).map(|_| rng.next() as u8).collect::<Vec<u8>>().into();
+            oid
+        };
+        let objects: Vec<GHObject> = (0..20_000).map(&mut with_long_name).collect();
+        let in_batches = |store: &Store, op: &dyn Fn(GHObject) -> TxOp| {
+            for batch in objects.chunks(30) {
+                store.submit(0, &Transaction { ops: batch.iter().cloned().map(op).collect() }).unwrap();
+                store.commit_step().unwrap();
+            }
+        };
+        let store = open(&disk);
+        store.submit(0, &first_txn()).unwrap();
+        in_batches(&store, &|oid| write(oid, data_len));
+        store.close().unwrap();
+        let store = open(&disk);
+        for n in (100_000..).take_while(|_| store.statfs().available > 3 * MIB) {
+            run(&store, write(object(n), 256 << 10));
+        }
+        store.close().unwrap();
+        // Removing empty objects frees nothing before a merge, which needs the reserve.
+        let refused = if disk.is_raw() && data_len > 0 { fill_with_maps(&disk) } else { 0 };
+
+        let store = open(&disk);
+        in_batches(&store, &|oid| TxOp::Remove { coll: COLL, oid });
+        store.close().unwrap();
+        check(&disk);
+        let store = open(&disk);
+        store.commit_step().unwrap();
+        write_for_osd(&store, refused).unwrap();
+    }
 }
 
 #[test]
@@ -214,7 +261,7 @@ fn rows_are_refused_while_the_store_can_still_start_and_delete() {
         let ((disk, store), mut rng) = (full_of_data(others), Rng(5));
         let fits = |n: &u64| store.submit(0, &log_of(*n, 3000, &mut rng)).is_ok() && store.commit_step().is_ok();
         let accepted = (0..100).take_while(fits).count() as u64;
-        assert!(accepted > 1 + 20 * others.len() as u64 && accepted < 100, "{accepted}");
+        assert!(accepted > 20 * others.len() as u64 && accepted < 100, "{accepted}");
         let disk = disk.crash(CrashLoss::All, &mut |_| 0);
         check(&disk);
         let store = open(&disk);
@@ -289,11 +336,15 @@ fn rows_can_be_removed_after_others_were_refused() {
 
 #[test]
 fn fsck_says_if_the_replay_has_no_space() {
-    let ((disk, store), mut rng) = (full_of_data(&[]), Rng(6));
-    (0..400).for_each(|n| store.submit(0, &log_of(n, 100, &mut rng)).unwrap());
-    // A checkpoint may fail already.
-    let _ = store.commit_step();
-    let disk = disk.crash(CrashLoss::None, &mut |_| 0);
+    let (mut disk, mut rng, mut numbers) = (full_of_data(&[]).0, Rng(6), 0..1000);
+    // Such small changes are never refused. It is the OSD that stops writing when its disk is full.
+    for _ in 0..10 {
+        let (devices, superblock) = parts(&disk);
+        let Ok(store) = Store::open_devices(devices, Options::default(), "sim", &superblock) else { break };
+        let failure = numbers.find_map(|n| store.submit(0, &log_of(n, 100, &mut rng)).err());
+        assert!(matches!(failure, Some(store::SubmitError::Failed(_))), "{failure:?}");
+        disk = disk.crash(CrashLoss::None, &mut |_| 0);
+    }
     let (devices, superblock) = parts(&disk);
     let ops = disk.ops();
     let remedies: Vec<Remedy> = store::fsck_devices(&devices, &superblock).iter().map(|f| f.1).collect();

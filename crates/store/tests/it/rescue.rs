@@ -63,6 +63,9 @@ fn damaged_metadata_that_a_checkpoint_needs_hides_nothing_else() {
     for removes in [false, true] {
         let dir = Dir::new("rescue-checkpoint");
         let (store, values) = store_with(&dir, set);
+        // Its blocks are in rows of their own.
+        let write = TxOp::Write { coll: COLL, oid: object(1), off: 0, data: vec![7; 4 << 20].into(), fadvise: 0 };
+        store.submit(0, &Transaction { ops: vec![write] }).unwrap();
         store.close().unwrap();
         damage(&dir, "kv", &values[1]);
         let fails_with = |round: &u64| {
