@@ -218,22 +218,25 @@ impl<'a> Search<'a> {
             }
             let steps = self.steps_from(&mut attempt);
             let before = Rc::new(attempt);
-            steps.into_iter().for_each(|step| self.keep(&before, step));
+            if steps.into_iter().any(|step| self.try_step(&before, step)) {
+                break;
+            }
             let next = self.open.pop_last().and_then(|(_, (before, step))| self.after(&before, step));
             attempt = next.ok_or_else(|| self.report())?;
         }
         Ok(())
     }
 
-    /// Remembers a step, unless it is impossible or an equivalent one is known.
-    fn keep(&mut self, before: &Rc<Attempt>, step: Step) {
-        let Some(mut attempt) = self.after(before, step) else { return };
-        self.advance(&mut attempt);
+    /// Whether a step completes the order. It is remembered, unless it is impossible or an equivalent one is known.
+    fn try_step(&mut self, before: &Rc<Attempt>, step: Step) -> bool {
+        let Some(mut attempt) = self.after(before, step) else { return false };
+        let is_complete = self.advance(&mut attempt);
         self.attempts += 1;
         let rank = (attempt.reads, Reverse(attempt.guesses), self.attempts);
         if self.seen.insert((attempt.done, model::digest_of(&attempt.state), attempt.version)) {
             self.open.insert(rank, (before.clone(), step));
         }
+        is_complete
     }
 
     /// The earliest end of an operation that has not been placed. Operations that began later must come after it.
