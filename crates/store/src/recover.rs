@@ -23,6 +23,7 @@ use crate::raw::{self, SharedAllocator};
 use crate::read::decode_row;
 use crate::record::{Meta, decode_meta};
 use crate::space::{Count, Counts, Space};
+use crate::state::reserve;
 use crate::store::OpenError;
 use crate::superblock::Superblock;
 use crate::wal::{LogDamage, ReplayError, Wal};
@@ -98,6 +99,7 @@ fn replay(
     damage: LogDamage,
     share: impl FnOnce(&[Run]) -> Result<(), OpenError>,
 ) -> Result<Wal, OpenError> {
+    base.set_reserve(reserve(superblock.size.min(devices.volume.size().unwrap_or(u64::MAX))));
     let mark = base.mark()?;
     // Everything before the mark was synced, so a log that does not reach it was truncated later.
     if mark.wal_pos % superblock.wal_ring > devices.wal.len() {

@@ -50,7 +50,7 @@ pub struct Options {
     pub discard: bool,
     /// How many threads compress a large write, including the one that submits it.
     pub compression_threads: usize,
-    /// The OSD's own objects may take half of the blocks that are kept for metadata. For tools that write one before they delete data.
+    /// The OSD's own objects may take the blocks that are kept for metadata. For tools that write one before they delete data.
     pub uses_last_blocks: bool,
 }
 
@@ -433,7 +433,7 @@ impl Shared {
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
     /// the reserve.
     pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
-        self.spare_blocks_keeping(state, reserve(self.size) / if self.options.uses_last_blocks { 16 } else { 8 })
+        self.spare_blocks_keeping(state, if self.options.uses_last_blocks { 0 } else { reserve(self.size) / 8 })
     }
 
     /// The same for spilled changes. They stay until a checkpoint has written them again as rows, which may be too large for
@@ -480,7 +480,9 @@ impl Shared {
             Layout::Raw(segments) => segments.room_keeping(0),
             _ => self.space().map_or(u64::MAX, |space| space.left(used) + reserve(space.total) / 2),
         };
-        waiting >= ROWS_CHECKED_MIN && waiting > room() / 2
+        // Gaps in the metadata take longer to count.
+        let gaps = || self.read_state().layers.base.unused(0);
+        waiting >= ROWS_CHECKED_MIN && (2 * waiting).checked_sub(room()).is_some_and(|lacking| lacking > gaps() / 2)
     }
 
     /// The blocks that may be taken for work that can be left undone: not the last ones, of the store or of its file system.

@@ -368,8 +368,6 @@ impl Store {
     ) -> Result<Self, OpenError> {
         devices.volume.configure(options.share.clone(), 2 * reserve(superblock.size));
         let base = kv::open_verified(devices.kv.clone(), options.kv_cache_bytes)?;
-        let on_volume = devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.total);
-        base.set_reserve(reserve(superblock.size.min(on_volume.unwrap_or(u64::MAX))));
         if tolerated.metadata {
             base.stop_reading_old_rows();
         }

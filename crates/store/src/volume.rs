@@ -155,6 +155,11 @@ impl Volume {
         *locked(&self.spare) = spare;
     }
 
+    /// The size of the file system, if it reports one.
+    pub(crate) fn size(&self) -> Option<u64> {
+        Some(self.below.as_ref()?.space().ok()?.1).filter(|size| *size > 0)
+    }
+
     /// Whether the file system has less than this free.
     pub(crate) fn has_less_than(&self, bytes: u64) -> bool {
         self.below.as_ref().is_some_and(|below| below.space().is_ok_and(|(free, _)| free < bytes))

@@ -78,6 +78,8 @@ pub struct TreeBase {
     /// What readers see.
     visible: RwLock<Arc<View>>,
     writer: Mutex<Writer>,
+    /// [`Writer::segment_bytes`], for those who cannot wait for a commit.
+    segment_bytes: AtomicUsize,
     /// Something could not be read.
     is_damaged: AtomicBool,
 }
@@ -206,6 +208,7 @@ impl TreeBase {
             cache,
             visible,
             writer: Mutex::new(writer),
+            segment_bytes: SEGMENT_BYTES.into(),
             is_damaged: false.into(),
         };
         if manifest.is_none() {
@@ -350,7 +353,9 @@ impl KvBase for TreeBase {
     }
 
     fn set_reserve(&self, bytes: u64) {
-        self.lock().fit_segments_to(bytes);
+        let mut writer = self.lock();
+        writer.fit_segments_to(bytes);
+        self.segment_bytes.store(writer.segment_bytes, Ordering::Relaxed);
     }
 
     fn refresh(&self) -> Result<(), KvError> {
@@ -382,7 +387,8 @@ impl KvBase for TreeBase {
         let ends = blobs.iter().map(|blob| u64::from(blob.cell) * CELL).chain([device.allocated().max(device.len())]);
         // Smaller gaps are left to merges. A row cannot be split, and may follow others in its segment.
         let gaps = starts.zip(ends).map(|(start, end)| end.saturating_sub(start));
-        gaps.filter(|gap| *gap > SEGMENT_BYTES as u64 + row_bytes).sum()
+        let segment = self.segment_bytes.load(Ordering::Relaxed) as u64;
+        gaps.filter(|gap| *gap > segment + row_bytes).sum()
     }
 
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {

@@ -22,7 +22,9 @@ const SEGMENTS_PER_RESERVE: u64 = 16;
 impl Writer {
     /// Makes the segments of a small disk so small that its reserve is enough for a merge.
     pub fn fit_segments_to(&mut self, reserve: u64) {
-        self.segment_bytes = self.segment_bytes.min((reserve / SEGMENTS_PER_RESERVE).max(GAP_MIN) as usize);
+        let cells = (reserve / SEGMENTS_PER_RESERVE).max(GAP_MIN) / CELL;
+        // The rest of the last cell is for the last row and the index.
+        self.segment_bytes = self.segment_bytes.min((cells * CELL + CELL / 2) as usize);
     }
 
     /// How much a merge may write. Half is left for the ends of gaps, and for what the commit writes.

@@ -501,10 +501,13 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
         }
         assert_eq!(store.faster_devices().spilled > 0, matches!(place, Place::SmallDb), "{place:?}");
         (1..filled).for_each(|n| change(TxOp::Remove { coll: Coll::Meta, oid: object(n) }));
-        // A merge may still be in progress, which the store finishes when it is idle.
-        store.commit_step().unwrap();
+        // The metadata may keep its gaps until data needs them, and gives them back when the store is idle.
+        let data = Bytes::from(vec![7; 1 << 20]);
+        for n in (1..).take_while(|_| store.commit_step().is_ok() && !is_full()) {
+            change(TxOp::Write { coll: Coll::Meta, oid: object(n), off: 0, data: data.clone(), fadvise: 0 });
+        }
         let space = store.statfs();
-        assert!(space.available > space.total / 2, "{place:?}: {space:?}");
+        assert!(space.stored > space.total * 2 / 3, "{place:?}: {space:?}");
         store.close().unwrap();
         assert_eq!(findings(&disk), []);
     }
