@@ -189,6 +189,8 @@ pub struct MemStore {
     rows: BTreeMap<Coll, Objects>,
     /// See [`MemStore::make_unlistable`].
     is_unlistable: bool,
+    /// See [`MemStore::make_stat_fail`].
+    stat_fails: bool,
     /// In bytes; `None`: as if on a disk of 10 GiB.
     size: Option<u64>,
 }
@@ -278,6 +280,11 @@ impl MemStore {
     /// Makes all lists of objects fail, or ends that.
     pub fn make_unlistable(&mut self, yes: bool) {
         self.is_unlistable = yes;
+    }
+
+    /// Makes it fail to say whether any object exists, or ends that.
+    pub fn make_stat_fail(&mut self, yes: bool) {
+        self.stat_fails = yes;
     }
 
     fn bits(&self, coll: Coll) -> Result<u32, ApplyError> {
@@ -500,6 +507,9 @@ impl ObjectRead for MemStore {
     }
 
     fn stat(&self, coll: Coll, oid: &GHObject) -> Result<Option<ObjectStat>, ReadError> {
+        if self.stat_fails {
+            return Err(ReadError::Io { coll, oid: oid.clone().into(), off: 0, why: "unreadable index".to_owned() });
+        }
         Ok(self.object(coll, oid).map(|o| ObjectStat { size: o.size }))
     }
 

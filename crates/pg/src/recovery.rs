@@ -690,10 +690,18 @@ impl PgCopy {
     }
 
     /// Whether this copy has carried out a write to the object whose version `is_later`.
-    pub(crate) fn has_later_write(&self, env: &Env, soid: &HObject, is_later: impl Fn(EVersion) -> bool) -> bool {
-        let Some(newest) = self.log.newest(soid).filter(|e| is_later(e.version)) else { return false };
+    ///
+    /// # Errors
+    /// If the log has such a write, and the object's version cannot be read.
+    pub(crate) fn has_later_write(
+        &self,
+        env: &Env,
+        soid: &HObject,
+        is_later: impl Fn(EVersion) -> bool,
+    ) -> Result<bool, crate::pg::LoadError> {
+        let Some(newest) = self.log.newest(soid).filter(|e| is_later(e.version)) else { return Ok(false) };
         let carried_out = (!newest.is_delete()).then_some(newest.version);
-        !self.missing.contains(soid) && self.stored_version(env.store, soid).is_ok_and(|v| v == carried_out)
+        Ok(!self.missing.contains(soid) && self.stored_version(env.store, soid)? == carried_out)
     }
 
     // --- ends

@@ -24,7 +24,7 @@ use messages::{MOSDPGBackfill, MOSDPGBackfillRemove, MOSDPGScan};
 use node::Level;
 use os::ReadError;
 use sorted::SortedMap;
-use types::{EVersion, GHObject, HObject, ObjectStatSum, OsdId, PgShard, SnapSet, osdmap_flag};
+use types::{EVersion, GHObject, HObject, LogEntry, ObjectStatSum, OsdId, PgShard, SnapSet, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -33,7 +33,7 @@ use crate::primary::Primary;
 use crate::reserve::{Halt, Stage};
 
 pub(crate) use walk::{Backfill, Interval};
-use walk::{Next, Progress};
+use walk::{Next, Progress, Removal};
 
 /// A target removes the objects of a message in one step, and its clients wait meanwhile.
 const REMOVALS_MAX: usize = 8;
@@ -84,7 +84,7 @@ impl Primary {
 
     fn send_removals(&mut self, pg: &PgCopy, env: &mut Env, removals: SortedMap<OsdId, Vec<(HObject, EVersion)>>) {
         for (osd, objects) in removals {
-            self.backfill.note_removed(osd, &objects);
+            self.backfill.note_removed(osd, &objects, pg.log.head);
             pg.send_removals(env, osd, &objects);
         }
     }
@@ -220,11 +220,14 @@ impl Primary {
     /// The session with a target was lost, and with it what was on its way. (`transfer_again` resends objects that were
     /// being pushed. If the target forgets its progress, that costs only a comparison.)
     pub(crate) fn backfill_again(&mut self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
-        let mut objects = self.backfill.removed(osd);
         // The write that created an object again removes it from the target first.
-        let written = |o: &HObject| pg.contexts.get(o).is_some_and(|c| c.obs.exists);
-        objects
-            .retain(|(soid, _)| !written(soid) && matches!(env.store.stat(pg.coll(), &soid.clone().into()), Ok(None)));
+        let is_still_gone = |Removal { soid, log_head, .. }: &&Removal| {
+            let by_log = |_| pg.log.tail <= *log_head && pg.log.newest(soid).is_none_or(LogEntry::is_delete);
+            !pg.contexts.get(soid).is_some_and(|context| context.obs.exists)
+                && env.store.stat(pg.coll(), &soid.clone().into()).map_or_else(by_log, |stat| stat.is_none())
+        };
+        let removals = self.backfill.removed(osd).iter().filter(is_still_gone);
+        let objects: Vec<_> = removals.map(|removal| (removal.soid.clone(), removal.version)).collect();
         pg.send_removals(env, osd, &objects);
         if self.backfill.scanning().contains(&osd) {
             self.ask_for_list(pg, env, osd);

@@ -105,6 +105,16 @@ pub(super) struct Progress {
     pub tell: bool,
 }
 
+/// An object that a target was told to remove.
+#[derive(Debug)]
+pub(super) struct Removal {
+    pub soid: HObject,
+    /// The version that the target had.
+    pub version: EVersion,
+    /// The primary's newest write at that time.
+    pub log_head: EVersion,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Backfill {
     /// The lists are set up.
@@ -121,7 +131,7 @@ pub(crate) struct Backfill {
     /// Told that they have everything, and not yet answered.
     finishing: SortedSet<OsdId>,
     /// What each target was told to remove since it last answered.
-    removed: SortedMap<OsdId, Vec<(HObject, EVersion)>>,
+    removed: SortedMap<OsdId, Vec<Removal>>,
     /// Objects and bytes since the targets were last told how far they are.
     untold: (usize, i64),
     /// The head of an object that is being written, and is to be pushed next: new writes wait.
@@ -322,18 +332,19 @@ impl Backfill {
     }
 
     /// A target is told to remove objects.
-    pub(super) fn note_removed(&mut self, osd: OsdId, objects: &[(HObject, EVersion)]) {
-        self.removed.entry(osd).or_default().extend_from_slice(objects);
+    pub(super) fn note_removed(&mut self, osd: OsdId, objects: &[(HObject, EVersion)], log_head: EVersion) {
+        let removals = objects.iter().cloned().map(|(soid, version)| Removal { soid, version, log_head });
+        self.removed.entry(osd).or_default().extend(removals);
     }
 
     /// What a target may not have heard that it should remove.
-    pub(super) fn removed(&self, osd: OsdId) -> Vec<(HObject, EVersion)> {
-        self.removed.get(&osd).cloned().unwrap_or_default()
+    pub(super) fn removed(&self, osd: OsdId) -> &[Removal] {
+        self.removed.get(&osd).map_or(&[], Vec::as_slice)
     }
 
     /// Whether a target may still have an object that it was told to remove.
     pub fn may_still_have(&self, osd: OsdId, soid: &HObject) -> bool {
-        self.removed.get(&osd).is_some_and(|objects| objects.iter().any(|(removed, _)| removed == soid))
+        self.removed(osd).iter().any(|removal| removal.soid == *soid)
     }
 
     // --- progress
@@ -486,13 +497,12 @@ mod tests {
         assert!(listed(&mut b, first.clone()));
         b.skip_done(&infos);
         let Next::Remove(soid, _) = b.next(&infos) else { panic!("the target has an object that we lack") };
-        let removed = [(soid, EVersion::new(1, 1))];
-        b.note_removed(TARGET, &removed);
+        b.note_removed(TARGET, &[(soid.clone(), EVersion::new(1, 1))], EVersion::new(2, 2));
         assert_eq!(b.next(&infos), Next::Ask);
         assert!(!listed(&mut b, first));
-        assert_eq!(b.removed(TARGET), removed);
+        assert!(b.may_still_have(TARGET, &soid));
         assert!(listed(&mut b, Interval { begin: object("b"), ..list(&[("z", 1)]) }));
-        assert_eq!(b.removed(TARGET), []);
+        assert!(b.removed(TARGET).is_empty());
     }
 
     #[test]

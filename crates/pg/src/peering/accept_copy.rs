@@ -15,15 +15,14 @@ use std::fmt::Write;
 
 use messages::MOSDPGBackfill;
 use node::Level;
-use types::errno::{EBUSY, EINVAL, ENOENT, EPERM, EROFS};
+use types::errno::{EBUSY, EINVAL, EIO, ENOENT, EPERM, EROFS};
 use types::{EVersion, HObject, LogEntry, OsdId, PgInfo};
 
 use super::Step;
 use crate::choose;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
-use crate::export_import::stored_version;
-use crate::pg::Pg;
+use crate::pg::{LoadError, Pg};
 use crate::primary::Primary;
 use crate::replica::{self, Replica};
 
@@ -166,7 +165,7 @@ impl Primary {
         }
         env.cluster_log(Level::Warn, format!("{pgid} goes on with an operator's choice: {content}"));
         let when = if osd == pg.whoami {
-            pg.accept(env);
+            pg.accept(env).map_err(|e| (EIO, cannot_accept(pg, &e)))?;
             self.get_log(pg, env);
             ""
         } else {
@@ -188,13 +187,20 @@ fn part_before(pg: &PgCopy, at: &HObject) -> u64 {
     (u64::from(within) * 100) >> 32
 }
 
+fn cannot_accept(pg: &PgCopy, why: &LoadError) -> String {
+    let why = types::error_chain(why);
+    format!("the copy of osd.{} was not accepted: {why}; check its disk, and repeat the command", pg.whoami)
+}
+
 impl Replica {
     /// The primary passes on that an operator accepts our copy.
     pub(crate) fn on_accept(&self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: &MOSDPGBackfill) {
         if self.phase != replica::Phase::Stray || from != pg.ua.acting_primary {
             return;
         }
-        pg.accept(env);
+        if let Err(e) = pg.accept(env) {
+            return env.cluster_log(Level::Error, cannot_accept(pg, &e));
+        }
         pg.write_metadata();
         let after = Some(pg.submit(env));
         let msg = replica::notify(pg, m.query_epoch);
@@ -204,16 +210,20 @@ impl Replica {
 
 impl PgCopy {
     /// From now on this copy counts as complete.
-    fn accept(&mut self, env: &mut Env) {
-        self.store_log();
-        let complete_to = std::mem::replace(&mut self.info.last_backfill, HObject::max());
+    ///
+    /// # Errors
+    /// If it cannot read which version of a logged object it has. It is still incomplete then.
+    fn accept(&mut self, env: &mut Env) -> Result<(), LoadError> {
         let mut newest: BTreeMap<&HObject, &LogEntry> = BTreeMap::new();
-        for e in self.log.entries().filter(|e| e.soid > complete_to && !e.is_error()) {
+        for e in self.log.entries().filter(|e| e.soid > self.info.last_backfill && !e.is_error()) {
             newest.insert(&e.soid, e);
         }
+        let with_version = |e: &LogEntry| Ok((e.clone(), self.stored_version(env.store, &e.soid)?));
+        let logged = newest.into_values().map(with_version).collect::<Result<Vec<_>, LoadError>>()?;
+        self.store_log();
+        self.info.last_backfill = HObject::max();
         let mut deleted = Vec::new();
-        for e in newest.into_values() {
-            let have = stored_version(env.store, self.coll(), &e.soid.clone().into());
+        for (e, have) in logged {
             match have {
                 Some(_) if e.is_delete() => deleted.push(e.soid.clone()),
                 None if e.is_delete() => (),
@@ -236,5 +246,6 @@ impl PgCopy {
         self.info.stats.stats_invalid = true;
         self.dirty.big = true;
         self.dirty.info = true;
+        Ok(())
     }
 }

@@ -236,7 +236,12 @@ impl Replica {
                 // An operator may have chosen a copy that is older than ours.
                 true => last_write > 0 && write.version > last_write,
             };
-            if pg.has_later_write(env, &soid, is_later) {
+            let Ok(is_outdated) = pg.has_later_write(env, &soid, is_later) else {
+                // Taking it might undo a write, and confirming it might leave us without the object.
+                pg.refuse_object(env, from, soid);
+                continue;
+            };
+            if is_outdated {
                 // It was delayed, and the object was pushed again and written meanwhile.
                 replies.push(PushReplyOp { soid });
                 continue;

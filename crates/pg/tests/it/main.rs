@@ -428,6 +428,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             });
         }
         // The objects on a disk cannot be listed.
+        ["stat_fails", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_stat_fail(*on == "on"),
         ["unlistable", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_unlistable(*on == "on"),
         // Removes an object, or one of its clones, from a disk.
         ["vanish", osd, name] => c.vanish(num(osd), name, None),
@@ -508,7 +509,10 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["make_unreadable", osd, name] => c.make_unreadable(num(osd), name),
         ["make_unreadable", osd, name, "clones"] => c.make_unreadable_if(num(osd), name, types::HObject::is_snap),
         ["make_unreadable", osd, name, "head"] => c.make_unreadable_if(num(osd), name, types::HObject::is_head),
-        ["make_unreadable", osd, name, "attrs"] => c.make_attrs_unreadable(num(osd), name),
+        ["make_unreadable", osd, name, "attrs"] => c.make_attrs_unreadable_if(num(osd), name, |_| true),
+        ["make_unreadable", osd, name, "head", "attrs"] => {
+            c.make_attrs_unreadable_if(num(osd), name, types::HObject::is_head);
+        }
         ["bad_block", osd, name, off] => c.damage_block(num(osd), name, num(off) as u64),
         // Changes the data without a read error.
         ["corrupt", osd, name, text] => {

@@ -80,8 +80,8 @@ impl Cluster {
     }
 
     /// The same for its attributes, while its OSD is stopped.
-    pub fn make_attrs_unreadable(&mut self, osd: OsdId, name: &str) {
-        for oid in self.named(osd, name) {
+    pub fn make_attrs_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&types::HObject) -> bool) {
+        for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
             let host = self.hosts.get_mut(&osd).expect("a host");
             host.durable.make_attrs_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
             host.live.make_attrs_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
