@@ -1,6 +1,6 @@
 //! Stores on raw devices.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use cli::dir::{ClusterDir, Daemon};
@@ -76,6 +76,18 @@ pub fn wipe(device: &Path, yes: bool) -> Result<i32> {
     let file = device.canonicalize()?;
     if file.is_file() && file.with_file_name("superblock").exists() {
         bail!("{} is a file of a store in a folder, not a disk; nothing was changed", device.display());
+    }
+    // Whoever means one partition of a shared SSD must not destroy the OSDs on the others.
+    let in_partition =
+        |partition: PathBuf| Some(format!("{} holds {}", partition.display(), store::identify(&partition)?));
+    let mut stores: Vec<String> = store::partition_paths(device).into_iter().filter_map(in_partition).collect();
+    if !stores.is_empty() {
+        stores.sort();
+        bail!(
+            "{}; nothing was changed; to erase all of {}, wipe these partitions first",
+            stores.join("; "),
+            device.display()
+        );
     }
     if contents == Contents::Nothing {
         if yes {

@@ -169,6 +169,25 @@ def old_partitions_and_second_names_of_a_disk_do_not_overlap_a_new_store(t):
 
 
 @test
+def a_disk_is_not_wiped_while_a_partition_has_part_of_a_store(t):
+    with Disks() as disks, Lab(t.binary, ['--osds', '1']) as c:
+        block, shared = disks.make('block', 128 * MIB), disks.make('shared', 256 * MIB)
+        if shared not in disks.loops:
+            raise Skip('there are no loop devices')
+        c.run('addpart', shared, 1, 2048, 256 * 1024)
+        try:
+            if not os.path.exists(shared + 'p1'):
+                raise Skip('partitions get no devices here')
+            c.store('mkfs', '--dir', c.osd(1), '--block', block, '--db', shared + 'p1')
+            one_line(c.store('wipe', shared, '--yes', rc=1), shared + 'p1 holds', 'osd.1', 'nothing was changed')
+            c.store('fsck', '--dir', c.osd(1))
+            c.store('wipe', shared + 'p1', '--yes')
+            c.store('wipe', shared, '--yes')
+        finally:
+            c.run('delpart', shared, 1, rc=None)
+
+
+@test
 def an_osd_whose_device_shrank_or_is_taken_says_so_in_one_line_and_has_all_data_afterwards(t):
     with Disks() as disks, Lab(t.binary, ['--osds', '2']) as c:
         disk = disks.make('disk', 512 * MIB)

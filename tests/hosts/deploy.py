@@ -202,6 +202,10 @@ def the_latest_writes_are_not_given_up(d: Deployment) -> None:
     with_behind.spirula("stop", f"osd.{behind}")
     d.client.ok("rados", "-p", "pair", "put", "last", "/etc/hostname", timeout=60)
     with_latest.spirula("stop", f"osd.{latest}")
+    # If that one never returns, the older copy is the only one.
+    until("no PG is on it", lambda: d.client.run("ceph", "osd", "ok-to-stop", str(behind)).returncode == 0)
+    line = with_behind.refused("disk", "replace", f"osd.{behind}", d.disk(with_behind, "/dev/sde"))
+    assert f"all OSDs of PG {pg['pgid']} are down" in line and "nothing was changed" in line, line
     with_behind.spirula("start", f"osd.{behind}")
     until("the PG waits for the latest writes", lambda: [pg["state"] for pg in pgs()] == ["down"])
     until("no PG is on it", lambda: d.client.run("ceph", "osd", "ok-to-stop", str(latest)).returncode == 0)
@@ -219,6 +223,16 @@ def the_latest_writes_are_not_given_up(d: Deployment) -> None:
     with_latest.spirula("start", f"osd.{latest}")
     d.wait_clean()
     assert d.client.ok("rados", "-p", "pair", "get", "last", "-") == Path("/etc/hostname").read_text()
+
+
+def a_disk_is_replaced_on_which_its_osd_never_started(d: Deployment) -> None:
+    host = d.hosts[0]
+    osd = d.ceph("osd", "new", "5f0c7a52-63b1-4f0e-9d36-0c8a1de4b7a9")["osdid"]
+    host.spirula("disk", "replace", f"osd.{osd}", d.disk(host, "/dev/sdn"))
+    d.wait_clean()
+    assert osd in d.osds(host)
+    host.spirula("disk", "rm", f"osd.{osd}")
+    d.wait_clean()
 
 
 def a_disk_is_removed(d: Deployment) -> None:
@@ -413,6 +427,7 @@ STEPS = [
     mistakes.a_host_with_data_in_another_bucket_is_not_removed,
     a_disk_is_replaced,
     the_latest_writes_are_not_given_up,
+    a_disk_is_replaced_on_which_its_osd_never_started,
     a_disk_is_removed,
     a_disk_is_used_again_whose_osd_ceph_has_removed,
     changes.a_disk_moves_to_another_host,

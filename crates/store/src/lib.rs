@@ -81,7 +81,7 @@ pub use fsck::{Finding, Remedy, fsck, fsck_devices};
 pub use kv::{KvError, Table};
 pub use raw::{
     CREATED_FILE, Contents, DeviceError, DevicePaths, Identity, Role, SIZE_MIN as DEVICE_SIZE_MIN, check_not_in_use,
-    contents, identify, is_linked, wipe,
+    contents, identify, is_linked, partition_paths, wipe,
 };
 pub use reader::Reader;
 pub use repair::{Repaired, repair};

@@ -152,7 +152,12 @@ pub(super) fn moved_to(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Resu
 
 /// What `osd find` says; `None` if the cluster has no such OSD.
 pub(super) fn find(cluster: &mut Cluster, id: i32) -> Result<Option<Value>> {
-    match cluster.json(json!({"prefix": "osd find", "id": id.to_string()})) {
+    unless_absent(cluster.json(json!({"prefix": "osd find", "id": id.to_string()})))
+}
+
+/// The answer to a command; `None` if that was refused with `ENOENT`.
+pub(super) fn unless_absent(answer: Result<Value>) -> Result<Option<Value>> {
+    match answer {
         Err(error) if error.downcast_ref::<Refused>().is_some_and(|refused| refused.errno == errno::ENOENT) => Ok(None),
         found => found.map(Some),
     }

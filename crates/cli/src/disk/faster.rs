@@ -54,9 +54,9 @@ pub(super) fn check(dir: &ClusterDir, block: &Path, faster: &Faster, uuid: &str,
         }
         let Some(found) = scan::find(dir, device) else { bail!("{name} is not a disk, partition or logical volume") };
         // The log of an OSD needs less than an OSD.
-        let uses: Vec<&String> = found.uses.iter().filter(|what| *what != scan::TOO_SMALL).collect();
-        if let Some(first) = uses.first() {
-            bail!("{name} is not free: {first}; nothing was changed");
+        let uses: Vec<&str> = found.uses.iter().map(String::as_str).filter(|what| *what != scan::TOO_SMALL).collect();
+        if !uses.is_empty() {
+            bail!("{name} is not free: {}; nothing was changed", uses.join("; "));
         }
     }
     Ok(())

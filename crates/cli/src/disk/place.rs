@@ -130,7 +130,7 @@ impl Place {
                 fs::canonicalize(data.join("block")).is_ok_and(|block| block == *device)
                     && !scan::holds_other(device, data)
                     // A new disk that has the name of a lost one is free, unless a command was interrupted.
-                    && (!scan::is_blank(device) || pending(dir, device).exists())
+                    && (!scan::is_blank(device) || is_being_made(dir, device, data))
             }
         });
         Ok(found.map(|(id, _)| id))
@@ -303,8 +303,12 @@ pub(super) fn link_faster(data: &Path, uuid: &str) -> Result<()> {
 
 /// Whether a command was interrupted while it made a store for this OSD on the disk `text`.
 pub(super) fn is_unfinished(dir: &ClusterDir, text: &str, osd: i32) -> bool {
-    let begun = fs::canonicalize(text).and_then(|device| fs::read(pending(dir, &device)));
-    begun.is_ok_and(|uuid| fs::read(dir.data(&Daemon::Osd(osd)).join("uuid")).is_ok_and(|its| its == uuid))
+    fs::canonicalize(text).is_ok_and(|device| is_being_made(dir, &device, &dir.data(&Daemon::Osd(osd))))
+}
+
+/// Whether the unfinished store on a device is that of the OSD with the folder `data`.
+fn is_being_made(dir: &ClusterDir, device: &Path, data: &Path) -> bool {
+    fs::read(pending(dir, device)).is_ok_and(|uuid| fs::read(data.join("uuid")).is_ok_and(|its| its == uuid))
 }
 
 /// The name of a device that stays the same when disks are found in another order.
@@ -388,7 +392,17 @@ mod tests {
         let before = place.user(&dir);
         blank();
         let after = place.user(&dir);
+        // A command is interrupted that makes another OSD there, or this one.
+        let unfinished = pending(&dir, &disk);
+        fs::create_dir_all(unfinished.parent().expect("it is in a folder")).expect("a temporary folder");
+        let [for_other, for_it] = ["another\n", "its\n"].map(|uuid| {
+            fs::write(data.join("uuid"), "its\n").and_then(|()| fs::write(&unfinished, uuid)).expect("there is space");
+            place.user(&dir)
+        });
         let _ = fs::remove_dir_all(&root);
-        assert_eq!((before.expect("a folder"), after.expect("a folder")), (Some(2), None));
+        assert_eq!(
+            [before, after, for_other, for_it].map(|user| user.expect("a folder")),
+            [Some(2), None, None, Some(2)]
+        );
     }
 }

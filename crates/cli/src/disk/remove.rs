@@ -68,10 +68,10 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         return Ok(());
     }
     let place = fs::canonicalize(&data).unwrap_or_else(|_| data.clone());
-    if check_store(dir, &daemon).is_err() {
+    if let Some(why) = why_not_erased(dir, id) {
         detach(dir, &daemon)?;
         say!("removed {osd}");
-        say!("{} was not erased: it holds the store of another daemon", place.display());
+        say!("{} was not erased: {why}", place.display());
         return Ok(());
     }
     // The identity goes last: until then, the command can be repeated.
@@ -89,6 +89,18 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     say!("removed {osd}");
     say!("{} is free", place.display());
     Ok(())
+}
+
+/// Why the place to which an OSD's folder links is left as it is: another file system may be mounted there by now.
+fn why_not_erased(dir: &ClusterDir, id: i32) -> Option<&'static str> {
+    let osd = Daemon::Osd(id);
+    if check_store(dir, &osd).is_err() {
+        return Some("it holds the store of another daemon");
+    }
+    let data = dir.data(&osd);
+    let has_files = FILES.iter().any(|file| data.join(file).exists());
+    (data.is_symlink() && has_files && uuid_of(dir, id).is_none())
+        .then_some("nothing there shows that it is this OSD's")
 }
 
 /// Refuses an OSD whose folder has the store of another one, unless it only links to a place that has been given to that one.
@@ -229,6 +241,20 @@ mod tests {
         fs::create_dir_all(root.join("etc/ceph")).expect("a temporary folder");
         write_file(&dir.conf_file(), "[global]\nfsid = f\n").expect("there is space");
         (root, dir)
+    }
+
+    #[test]
+    fn a_place_without_the_identity_of_an_osd_is_not_erased() {
+        let (root, dir) = host("foreign");
+        let (place, data) = (root.join("mnt"), dir.data(&Daemon::Osd(3)));
+        fs::create_dir_all(place.join("store/photos")).expect("a temporary folder");
+        fs::create_dir_all(data.parent().expect("it is in a folder")).expect("a temporary folder");
+        std::os::unix::fs::symlink(&place, &data).expect("there is no such link yet");
+        let foreign = why_not_erased(&dir, 3);
+        fs::write(place.join("uuid"), format!("{}\n", Uuid::from_random([3; 16]))).expect("there is space");
+        let own = why_not_erased(&dir, 3);
+        let _ = fs::remove_dir_all(&root);
+        assert_eq!((foreign.is_some(), own), (true, None));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use anyhow::{Result, bail};
 use serde_json::{Value, json};
 use store::Role;
 
-use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data};
+use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data, unless_absent};
 use super::faster::{self, Faster};
 use super::place::{Place, is_unfinished};
 use super::remove::{check_detachable, check_folder, detach};
@@ -131,6 +131,11 @@ fn objection(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
 /// Why the data of an OSD that is down may still be needed: PGs wait for it, because only it may have their latest writes.
 /// `osd ok-to-stop` considers only the OSDs that serve a PG now.
 fn needed_by(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
+    if let Some(pg) = stale_pg(cluster)? {
+        return Ok(Some(format!(
+            "all OSDs of PG {pg} are down, and osd.{id} may have the only other copy: start one of them"
+        )));
+    }
     let mut pgs = BTreeSet::new();
     for state in ["down", "incomplete"] {
         pgs.extend(blocked_by(&cluster.json(json!({"prefix": "pg ls", "states": [state]}))?, id));
@@ -140,6 +145,20 @@ fn needed_by(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
     let Some(first) = pgs.first() else { return Ok(None) };
     let others = if pgs.len() > 1 { format!(" and {} more", pgs.len() - 1) } else { String::new() };
     Ok(Some(format!("PG {first}{others} may have its latest writes only there: start osd.{id} if its disk works")))
+}
+
+/// A PG for which no OSD reports, so that nothing says where its copies are. Those of an OSD that has just been stopped are
+/// stale for a moment only.
+fn stale_pg(cluster: &mut Cluster) -> Result<Option<String>> {
+    let until = Instant::now() + PEERING_TIMEOUT;
+    loop {
+        let stale = cluster.json(json!({"prefix": "pg ls", "states": ["stale"]}))?;
+        let first = stale["pg_stats"][0]["pgid"].as_str();
+        if first.is_none() || Instant::now() > until {
+            return Ok(first.map(str::to_owned));
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
 }
 
 /// Why an OSD that has been stopped must not be destroyed: others with copies of the same objects may have failed meanwhile.
@@ -188,7 +207,10 @@ fn weight_for(cluster: &mut Cluster, id: i32, size: u64) -> Result<Option<f64>> 
     let tree = cluster.json(json!({"prefix": "osd tree"}))?;
     let mut nodes = tree["nodes"].as_array().into_iter().flatten();
     let weight = nodes.find(|node| node["id"] == id).and_then(|osd| osd["crush_weight"].as_f64());
-    let metadata = cluster.json(json!({"prefix": "osd metadata", "id": id}))?;
+    // An OSD that has never started has none.
+    let Some(metadata) = unless_absent(cluster.json(json!({"prefix": "osd metadata", "id": id})))? else {
+        return Ok(None);
+    };
     let number = |name: &str| metadata[name].as_str().and_then(|size| size.parse::<u64>().ok());
     let old = number("bluestore_bdev_size").map(|size| size + number("bluefs_db_size").unwrap_or(0));
     Ok(weight.zip(old).and_then(|(weight, old)| new_weight(weight, old, size)))

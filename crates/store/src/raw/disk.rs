@@ -88,10 +88,20 @@ fn is_read_only(path: &Path) -> bool {
 
 /// The numbers of a disk's partitions that the kernel knows, whatever its partition table says now.
 pub fn partitions(path: &Path) -> Vec<libc::c_int> {
+    numbered_partitions(path).map(|(number, _)| number).collect()
+}
+
+/// Their devices.
+pub fn partition_paths(path: &Path) -> Vec<PathBuf> {
+    numbered_partitions(path).map(|(_, device)| device).collect()
+}
+
+fn numbered_partitions(path: &Path) -> impl Iterator<Item = (libc::c_int, PathBuf)> {
     let entries = in_sysfs(path).and_then(|sys| std::fs::read_dir(sys).ok()).into_iter().flatten().flatten();
-    entries
-        .filter_map(|entry| std::fs::read_to_string(entry.path().join("partition")).ok()?.trim().parse().ok())
-        .collect()
+    entries.filter_map(|entry| {
+        let number = std::fs::read_to_string(entry.path().join("partition")).ok()?.trim().parse().ok()?;
+        Some((number, Path::new("/dev").join(entry.file_name())))
+    })
 }
 
 /// Makes the kernel forget them, as `partx -d` does.
