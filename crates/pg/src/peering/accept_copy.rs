@@ -156,16 +156,21 @@ impl Primary {
             let text = format!("{content}. What it lacks is given up for good: repeat with --yes-i-really-mean-it");
             return Err((EPERM, text));
         }
-        let chosen = self.peering().map_or(osd, |p| *p.accepted.get_or_insert(osd));
+        let chosen = self.peering().and_then(|p| p.accepted).unwrap_or(osd);
         if chosen != osd {
             return Err((
                 EBUSY,
                 format!("the copy of osd.{chosen} was accepted already; pg {pgid} waits for that OSD"),
             ));
         }
+        if osd == pg.whoami {
+            pg.accept(env).map_err(|e| (EIO, cannot_accept(pg, &e)))?;
+        }
+        if let Some(peering) = self.peering() {
+            peering.accepted = Some(osd);
+        }
         env.cluster_log(Level::Warn, format!("{pgid} goes on with an operator's choice: {content}"));
         let when = if osd == pg.whoami {
-            pg.accept(env).map_err(|e| (EIO, cannot_accept(pg, &e)))?;
             self.get_log(pg, env);
             ""
         } else {
@@ -189,7 +194,11 @@ fn part_before(pg: &PgCopy, at: &HObject) -> u64 {
 
 fn cannot_accept(pg: &PgCopy, why: &LoadError) -> String {
     let why = types::error_chain(why);
-    format!("the copy of osd.{} was not accepted: {why}; check its disk, and repeat the command", pg.whoami)
+    format!(
+        "the copy of osd.{} was not accepted: {why}; repeat the command, or move what is readable to another OSD with \
+         `spirula store export --skip-unreadable`",
+        pg.whoami
+    )
 }
 
 impl Replica {
@@ -199,7 +208,8 @@ impl Replica {
             return;
         }
         if let Err(e) = pg.accept(env) {
-            return env.cluster_log(Level::Error, cannot_accept(pg, &e));
+            let text = format!("{}; to choose another copy, run `ceph osd down {from}` first", cannot_accept(pg, &e));
+            return env.cluster_log(Level::Error, text);
         }
         pg.write_metadata();
         let after = Some(pg.submit(env));
@@ -218,18 +228,19 @@ impl PgCopy {
         for e in self.log.entries().filter(|e| e.soid > self.info.last_backfill && !e.is_error()) {
             newest.insert(&e.soid, e);
         }
-        let with_version = |e: &LogEntry| Ok((e.clone(), self.stored_version(env.store, &e.soid)?));
-        let logged = newest.into_values().map(with_version).collect::<Result<Vec<_>, LoadError>>()?;
+        let (mut deleted, mut outdated) = (Vec::new(), Vec::new());
+        for e in newest.into_values() {
+            match self.stored_version(env.store, &e.soid) {
+                Ok(None) if e.is_delete() => (),
+                _ if e.is_delete() => deleted.push(e.soid.clone()),
+                Ok(Some(have)) if have == e.version => (),
+                have => outdated.push((e.soid.clone(), e.version, have?.unwrap_or_default())),
+            }
+        }
         self.store_log();
         self.info.last_backfill = HObject::max();
-        let mut deleted = Vec::new();
-        for (e, have) in logged {
-            match have {
-                Some(_) if e.is_delete() => deleted.push(e.soid.clone()),
-                None if e.is_delete() => (),
-                Some(have) if have == e.version => (),
-                have => self.missing.add(&e.soid, e.version, have.unwrap_or_default(), false),
-            }
+        for (soid, need, have) in outdated {
+            self.missing.add(&soid, need, have, false);
         }
         self.remove_objects(deleted);
         let now = self.next_version();

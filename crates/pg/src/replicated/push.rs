@@ -237,6 +237,8 @@ impl Replica {
                 true => last_write > 0 && write.version > last_write,
             };
             let Ok(is_outdated) = pg.has_later_write(env, &soid, is_later) else {
+                let text = format!("{} cannot read which version of {soid} it has, and refuses a copy", pg.id.pgid);
+                env.cluster_log(Level::Error, text);
                 // Taking it might undo a write, and confirming it might leave us without the object.
                 pg.refuse_object(env, from, soid);
                 continue;

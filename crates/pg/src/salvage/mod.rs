@@ -23,7 +23,7 @@ use types::{EVersion, HObject, IntervalSet, OsdId};
 use self::reader::Reader;
 use crate::copy::PgCopy;
 use crate::env::Env;
-use crate::object::{Lock, SS_ATTR};
+use crate::object::Lock;
 use crate::pg::Pg;
 use crate::primary::Primary;
 
@@ -222,14 +222,8 @@ impl Primary {
             self.end_family(pg, salvage, head);
             return Step::Continue;
         };
-        // It says which data of a clone its neighbours have, and must no longer share.
-        let snapset = || env.store.attr(pg.coll(), &head.clone().into(), SS_ATTR.as_bytes());
-        if soid.is_snap()
-            && !pg.missing.contains(head)
-            && pg.contexts.get(head).is_none()
-            && let Err(e) = snapset()
-        {
-            return Step::failed(format!("its head cannot be read: {e}"));
+        if let Err(why) = sources::check_neighbour(pg, env, soid) {
+            return Step::failed(format!("{why}; `ceph pg repair {}` may help", pg.id.pgid));
         }
         match &mut salvage.attempt {
             Some(attempt) if self.recovery.is_salvaging(soid) => self

@@ -1,9 +1,10 @@
 //! Where a salvage looks for the data of an object.
 
-use types::{EVersion, HObject, IntervalSet, OsdId, SNAP_HEAD};
+use types::{EVersion, HObject, IntervalSet, OsdId, SNAP_HEAD, SnapSet};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::object::{OI_ATTR, SS_ATTR};
 use crate::old_copy::changed_ranges;
 use crate::primary::Primary;
 
@@ -52,8 +53,25 @@ impl Primary {
 fn newer_neighbour(pg: &PgCopy, env: &Env, clone: &HObject) -> Option<Source> {
     let family = pg.family(env, clone);
     let shared = Some(IntervalSet::clone(family.clone_overlap.get(&clone.snap)?));
-    let soid = clone.with_snap(family.clones.iter().copied().find(|snap| *snap > clone.snap).unwrap_or(SNAP_HEAD));
+    let soid = next_member(&family, clone);
     let version = pg.stored_version(env.store, &soid).ok()??;
     let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());
     is_current.then_some(Source { osd: pg.whoami, soid, version, shared })
+}
+
+fn next_member(family: &SnapSet, clone: &HObject) -> HObject {
+    clone.with_snap(family.clones.iter().copied().find(|snap| *snap > clone.snap).unwrap_or(SNAP_HEAD))
+}
+
+/// Checks that a read error does not hide what a clone shares with its neighbour: it would get zeros in place of that data.
+pub(super) fn check_neighbour(pg: &PgCopy, env: &Env, soid: &HObject) -> Result<(), String> {
+    let check = |member: HObject, attr: &str| match env.store.attr(pg.coll(), &member.clone().into(), attr.as_bytes()) {
+        Err(e) if !pg.missing.contains(&member) => Err(format!("metadata that it needs cannot be read: {e}")),
+        _ => Ok(()),
+    };
+    if !soid.is_snap() {
+        return Ok(());
+    }
+    check(soid.head(), SS_ATTR)?;
+    check(next_member(&pg.family(env, soid), soid), OI_ATTR)
 }
