@@ -29,6 +29,8 @@ def a_disk_moves_to_another_host(d: Deployment) -> None:
     old.spirula("start", f"osd.{osd}")
     assert old.ok("readlink", "-f", link).strip() == disk
     old.spirula("stop", f"osd.{osd}")
+    # An OSD that is stopped just as it comes up may not have told the monitors.
+    until("it is down", lambda: not d.ceph("osd", "info", str(osd))["up"])
     said = new.spirula("disk", "add", disk)
     assert f"osd.{osd} has moved here from host host1" in said, said
     assert osd in d.osds(new) and osd not in d.osds(old)
