@@ -189,8 +189,8 @@ pub struct MemStore {
     rows: BTreeMap<Coll, Objects>,
     /// See [`MemStore::make_unlistable`].
     is_unlistable: bool,
-    /// See [`MemStore::make_stat_fail`].
-    stat_fails: bool,
+    /// See [`MemStore::make_lookups_fail`].
+    lookups_fail: bool,
     /// In bytes; `None`: as if on a disk of 10 GiB.
     size: Option<u64>,
 }
@@ -282,9 +282,16 @@ impl MemStore {
         self.is_unlistable = yes;
     }
 
-    /// Makes it fail to say whether any object exists, or ends that.
-    pub fn make_stat_fail(&mut self, yes: bool) {
-        self.stat_fails = yes;
+    /// Makes it fail to return the size or the attributes of any object, even one that does not exist, or ends that.
+    pub fn make_lookups_fail(&mut self, yes: bool) {
+        self.lookups_fail = yes;
+    }
+
+    fn look_up(&self, coll: Coll, oid: &GHObject) -> Result<Option<&Object>, ReadError> {
+        match self.lookups_fail {
+            true => Err(ReadError::Io { coll, oid: oid.clone().into(), off: 0, why: "unreadable index".to_owned() }),
+            false => Ok(self.object(coll, oid)),
+        }
     }
 
     fn bits(&self, coll: Coll) -> Result<u32, ApplyError> {
@@ -507,10 +514,7 @@ impl ObjectRead for MemStore {
     }
 
     fn stat(&self, coll: Coll, oid: &GHObject) -> Result<Option<ObjectStat>, ReadError> {
-        if self.stat_fails {
-            return Err(ReadError::Io { coll, oid: oid.clone().into(), off: 0, why: "unreadable index".to_owned() });
-        }
-        Ok(self.object(coll, oid).map(|o| ObjectStat { size: o.size }))
+        Ok(self.look_up(coll, oid)?.map(|o| ObjectStat { size: o.size }))
     }
 
     fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
@@ -549,7 +553,7 @@ impl ObjectRead for MemStore {
     }
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        match self.object(coll, oid) {
+        match self.look_up(coll, oid)? {
             Some(o) if o.attrs_unreadable => Err(ReadError::Io {
                 coll,
                 oid: oid.clone().into(),
@@ -561,7 +565,7 @@ impl ObjectRead for MemStore {
     }
 
     fn attrs(&self, coll: Coll, oid: &GHObject) -> Result<Option<SortedMap<ByteStr, Bytes>>, ReadError> {
-        Ok(self.object(coll, oid).map(|o| o.attrs.clone()))
+        Ok(self.look_up(coll, oid)?.map(|o| o.attrs.clone()))
     }
 
     fn omap_header(&self, coll: Coll, oid: &GHObject) -> Result<Bytes, ReadError> {

@@ -629,7 +629,9 @@ impl Primary {
     /// otherwise the client gets EIO (Ceph: `rep_repair_primary_object`).
     pub(crate) fn damaged(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: &HObject, why: String) {
         env.cluster_log(Level::Error, format!("{} {soid}: {why}", pg.id.pgid));
-        let may_come_back = self.repair_own_copy(pg, env, soid) || self.wait_for_other_copy(pg, env, soid);
+        // A PG that was never written has no object to recover, and could not tell its peers that it lacks one.
+        let may_come_back = !pg.info.last_update.is_zero()
+            && (self.repair_own_copy(pg, env, soid) || self.wait_for_other_copy(pg, env, soid));
         if !may_come_back && !self.is_left_to_recovery(pg, soid) {
             self.scrub_after_read_error(pg, env);
             self.unlock(pg, &mut op);

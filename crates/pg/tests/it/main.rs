@@ -6,6 +6,7 @@
 mod caps;
 mod cluster;
 mod compare;
+mod lookup_sweep;
 mod lost_sweep;
 mod memory;
 mod pg_num;
@@ -428,7 +429,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             });
         }
         // The objects on a disk cannot be listed.
-        ["stat_fails", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_stat_fail(*on == "on"),
+        ["lookups_fail", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_lookups_fail(*on == "on"),
         ["unlistable", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_unlistable(*on == "on"),
         // Removes an object, or one of its clones, from a disk.
         ["vanish", osd, name] => c.vanish(num(osd), name, None),

@@ -108,7 +108,7 @@ fn hosts_running(c: &Cluster, yes: bool) -> Vec<OsdId> {
     c.hosts.iter().filter(|(_, h)| h.running == yes).map(|(o, _)| *o).collect()
 }
 
-fn disturb(c: &mut Cluster, rng: &mut Rng, osds: usize) {
+pub fn disturb(c: &mut Cluster, rng: &mut Rng, osds: usize) {
     let osd = rng.below(osds) as OsdId;
     match rng.below(if osds > 3 { 18 } else { 16 }) {
         0 | 1 => c.kill(osd),
