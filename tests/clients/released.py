@@ -20,7 +20,7 @@ from cluster import Cluster, built, default_binary
 from crash import Torn
 
 #: A store is converted after fewer syncs and renames than this.
-STEPS = 24
+STEPS = 36
 
 
 def unpack(binary: str, release: Path) -> Cluster:

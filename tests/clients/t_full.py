@@ -112,7 +112,13 @@ def a_cluster_that_is_full_of_omaps_has_space_again_when_some_are_deleted(t):
             all_run(c)
         for n in range(3):
             c.rados('-p', 'p', 'rm', 'index%d' % n, '--force-full')
-        c.wait('free space', lambda: all(osd['kb_avail'] > 200 << 10 for osd in c.json('osd', 'df')['nodes']), 60)
+
+        def has_space():
+            # An OSD that still has an eighth free may keep the gaps in its metadata until it needs them.
+            osds = c.json('osd', 'df')['nodes']
+            return all(osd['kb_avail'] > osd['kb'] // 8 for osd in osds) and any(osd['kb_avail'] > 200 << 10 for osd in osds)
+
+        c.wait('free space', has_space, 60)
         c.wait('no OSD to be full', lambda: 'OSD_FULL' not in c.ceph('health').text, 60)
         io.write_full('data', body('data'))
         all_run(c)
