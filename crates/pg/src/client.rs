@@ -558,6 +558,11 @@ impl Primary {
             Executed::Blocked(Blocked::Full) => self.wait_for_room(pg, env, op),
             Executed::Blocked(Blocked::Read(ranges)) => pg.start_reads(env, op, ranges),
             Executed::Blocked(Blocked::Damaged { soid, why }) => self.damaged(pg, env, op, &soid, why),
+            Executed::Blocked(Blocked::Unlistable(why)) => {
+                env.cluster_log(Level::Error, format!("{} cannot list objects: {why}", pg.id.pgid));
+                self.unlock(pg, &mut op);
+                pg.reply_error(env, op, -EIO);
+            }
             Executed::Blocked(Blocked::Remote(source)) => {
                 let token = env.tokens.next();
                 env.out.push(PgOutput::Fetch { token, source });

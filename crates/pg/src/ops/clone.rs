@@ -17,7 +17,6 @@ use types::{
     HObject, IntervalSet, LogEntry, LogOp, ObjectInfo, ObjectModDesc, SNAP_HEAD, SnapId, SnapSet, object_flag,
 };
 
-use super::access::Access;
 use super::exec::{Exec, OI_NAME, SS_NAME, Step, Stop};
 use super::limits::OVERLAP_RANGES_KEPT;
 use super::precheck::context_of;
@@ -246,7 +245,7 @@ impl Exec<'_, '_> {
             _ => return self.rollback_to_nothing(),
         };
         // A clone that our disk has lost or damaged comes from another copy first.
-        let clone = context_of(self.env, &source, Access::default())?.obs;
+        let clone = context_of(self.env, &source, || false)?.obs;
         if !clone.exists || clone.oi.is_whiteout() {
             return self.rollback_to_nothing();
         }

@@ -28,7 +28,7 @@ pub(super) fn run_pg_ops(env: &mut OpEnv, msg: &MOSDOp) -> Executed {
                 reply.result = -errno;
                 break;
             }
-            Err(Failure::Damaged { soid, why }) => return Executed::Blocked(Blocked::Damaged { soid, why }),
+            Err(Failure::Blocked(why)) => return Executed::Blocked(why),
         }
     }
     reply.set_reply_versions(env.last_update, env.last_user_version);
@@ -37,7 +37,7 @@ pub(super) fn run_pg_ops(env: &mut OpEnv, msg: &MOSDOp) -> Executed {
 
 enum Failure {
     Errno(Errno),
-    Damaged { soid: HObject, why: String },
+    Blocked(Blocked),
 }
 
 impl From<Errno> for Failure {
@@ -141,7 +141,7 @@ impl Listing<'_, '_> {
     fn collect(&self, cursor: HObject, max: usize) -> Result<(Vec<HObject>, Option<HObject>), Failure> {
         let mut from = if cursor.is_min() { self.env.pgid.pgid.hobj_start() } else { cursor };
         let listed = self.env.store.list(self.env.coll(), &from.clone().into(), max.max(1));
-        let (listed, next) = listed.map_err(|e| Failure::Damaged { soid: from.clone(), why: e.to_string() })?;
+        let (listed, next) = listed.map_err(|e| Failure::Blocked(Blocked::Unlistable(e.to_string())))?;
         let next = next.map(|n| n.hobj);
         let mut listed = listed.into_iter().filter(|o| !o.is_pgmeta()).map(|o| o.hobj).peekable();
         let mut entries = Vec::new();
@@ -185,7 +185,7 @@ impl Listing<'_, '_> {
         let oid = GHObject::from(o.clone());
         let attr = |name: &[u8]| {
             let value = self.env.store.attr(self.env.coll(), &oid, name);
-            value.map_err(|e| Failure::Damaged { soid: o.clone(), why: e.to_string() })
+            value.map_err(|e| Failure::Blocked(Blocked::Damaged { soid: o.clone(), why: e.to_string() }))
         };
         let there = attr(OI_ATTR.as_bytes())?.and_then(|raw| from_bytes::<ObjectInfo>(raw).ok());
         let value = attr(filter.xattr.as_bytes())?;

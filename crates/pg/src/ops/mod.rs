@@ -190,6 +190,8 @@ pub enum Blocked {
     Read(Vec<ReadRange>),
     /// Our copy of the object could not be read; another one may be good.
     Damaged { soid: HObject, why: String },
+    /// Our store cannot list the PG's objects, for this reason. No single object is to blame, so the op fails.
+    Unlistable(String),
     /// `COPY_FROM`: the source must be read with a [`Fetch`] and passed in as [`OpEnv::copied`]; the lock is held
     /// meanwhile.
     Remote(Box<RemoteCopy>),

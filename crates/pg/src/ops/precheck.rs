@@ -79,7 +79,7 @@ pub(super) fn refuse(env: &OpEnv, msg: &MOSDOp, errno: Errno) -> Executed {
 }
 
 fn run_on_object(env: &mut OpEnv, msg: &MOSDOp, access: Access, head: &HObject) -> Result<Executed, Stop> {
-    let mut context = context_of(env, head, access)?;
+    let mut context = context_of(env, head, || replaces_object(msg, access))?;
     let snapset = context.ssc.clone();
     if msg.hobj.snap != SNAP_HEAD && msg.hobj.snap != SNAP_DIR {
         let map_to_clone = msg.has_flag(osd_flag::MAP_SNAP_CLONE);
@@ -89,7 +89,7 @@ fn run_on_object(env: &mut OpEnv, msg: &MOSDOp, access: Access, head: &HObject) 
         };
         let Found::Object(soid) = found else { return not_found(env, msg) };
         if soid != *head {
-            context = context_of(env, &soid, access)?;
+            context = context_of(env, &soid, || false)?;
         }
     }
     let oi = &context.obs.oi;
@@ -111,8 +111,17 @@ fn run_on_object(env: &mut OpEnv, msg: &MOSDOp, access: Access, head: &HObject) 
     Ok(Exec::new(env, msg, access, context.obs, snapset, snapc).finish(Box::new(reply)))
 }
 
-/// An object's context. Fails if the object should exist but our disk has lost it.
-pub(super) fn context_of(env: &mut OpEnv, soid: &HObject, access: Access) -> Result<ObjectContext, Stop> {
+/// Whether the result of a vector does not depend on the data that the object had.
+fn replaces_object(msg: &MOSDOp, access: Access) -> bool {
+    !access.read && msg.ops.iter().any(|o| matches!(o.op, op::WRITEFULL | op::DELETE | op::COPY_FROM | op::COPY_FROM2))
+}
+
+/// An object's context. Fails if the object should exist but our disk has lost it, unless no member has it and it is replaced.
+pub(super) fn context_of(
+    env: &mut OpEnv,
+    soid: &HObject,
+    is_replaced: impl Fn() -> bool,
+) -> Result<ObjectContext, Stop> {
     let damaged = |why: String| Stop::Blocked(Blocked::Damaged { soid: soid.clone(), why });
     let (store, coll) = (env.store, env.coll());
     let context = env.contexts.load(store, coll, soid).map_err(|e| damaged(e.to_string()))?.clone();
@@ -123,8 +132,7 @@ pub(super) fn context_of(env: &mut OpEnv, soid: &HObject, access: Access) -> Res
         Loss::None => Ok(context),
         Loss::Local if soid.is_snap() => Err(damaged("is gone, though its head's snapset has it".to_owned())),
         Loss::Local => Err(damaged("is gone, though the log knows that it was written".to_owned())),
-        // A write creates it again.
-        Loss::Total if access.write => Ok(context),
+        Loss::Total if is_replaced() => Ok(context),
         Loss::Total => Err(EIO.into()),
     }
 }
