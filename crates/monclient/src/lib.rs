@@ -204,6 +204,14 @@ impl MonClient {
         true
     }
 
+    /// Ends the session with a monitor that is of no use, and tries the next one after a while: it may be the same.
+    pub fn leave(&mut self, now: Now, out: &mut Vec<Output>) {
+        if let Session::Open { conn } = self.session {
+            out.push(Output::Close { conn });
+            self.session = Session::Hunting { timeout: now.mono + self.hunt_interval };
+        }
+    }
+
     /// Handles [`node::Input::Refused`]: tries the next monitor at once, or after a short time if all have refused.
     pub fn refused(&mut self, now: Now, name: EntityName, out: &mut Vec<Output>) {
         if !name.is_mon() || !matches!(self.session, Session::Hunting { .. }) {
@@ -436,6 +444,18 @@ mod tests {
             |o| matches!(o, Output::Send { msg: Message { tid: t, body: Body::MMonCommand(_), .. }, .. } if *t == tid),
         );
         assert!(again, "{out:?}");
+    }
+
+    #[test]
+    fn after_leaving_a_monitor_the_next_one_is_asked_but_not_at_once() {
+        let (mut c, mut out) = (client(3), Vec::new());
+        c.start(at(1), &mut out);
+        assert!(c.connected(ConnId(1), &mon(0), &mut out));
+        c.leave(at(2), &mut out);
+        c.wake(at(3), &mut out);
+        assert!(matches!(out.last(), Some(Output::Close { conn: ConnId(1) })), "{out:?}");
+        c.wake(at(5), &mut out);
+        assert!(matches!(out.last(), Some(Output::Send { to: Dest::Peer { name, .. }, .. }) if *name == mon(1).name));
     }
 
     #[test]

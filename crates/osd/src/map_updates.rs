@@ -11,6 +11,7 @@ use types::{Epoch, OsdId, error_chain};
 
 use crate::Osd;
 use crate::context::Cx;
+use crate::maps::MapError;
 
 /// Which maps there are in the cluster, as far as this OSD knows.
 #[derive(Debug, Default)]
@@ -64,6 +65,14 @@ impl Osd {
         let may_skip = has_none || from_mon && (self.cluster_maps.full_requested || m.oldest_map > maps.epoch() + 1);
         let mut added = match maps.add(m, may_skip) {
             Ok(added) => added,
+            Err(MapError::LeftOut(epoch)) if from_mon && !self.pgs.is_empty() => {
+                let text = format!(
+                    "the monitor cannot read the map of epoch {epoch}, which this OSD needs; trying the next monitor. \
+                     If none has it, see `spirula mon rebuild --help`"
+                );
+                cx.log(Level::Error, text);
+                return self.mon.leave(cx.now, cx.out);
+            }
             Err(e) => {
                 cx.log(
                     Level::Warn,
@@ -196,9 +205,33 @@ impl Osd {
 #[cfg(test)]
 mod tests {
     use osdmap::Incremental;
+    use types::{PgId, UTime, features};
 
+    use super::*;
     use crate::State;
-    use crate::testing::{learn, osd};
+    use crate::testing::{at, learn, led_by, osd, with_pool};
+
+    /// In the epoch that the monitor cannot read, another OSD may have written to the PG.
+    #[test]
+    fn an_osd_with_pgs_skips_no_map_that_a_monitor_left_out() {
+        let (osd, store) = osd();
+        let mut osd = learn(learn(osd, &store, with_pool(), 1).0, &store, led_by(3, 0), 1).0;
+        let cx = &mut Cx { now: at(2), store: &store, out: &mut Vec::new() };
+        osd.create_pg(cx, PgId::new(1, 0).into(), 2, UTime::default());
+        let incs = [led_by(4, 0), led_by(5, 1), led_by(6, 0)];
+        let mut newest = (**osd.maps.as_ref().unwrap().current()).clone();
+        incs.iter().for_each(|inc| newest.apply(inc).unwrap());
+        let message = |epochs: &[Epoch]| {
+            let incs = incs.iter().filter(|inc| epochs.contains(&inc.epoch));
+            let incremental_maps = incs.map(|inc| (inc.epoch, denc::to_bytes(inc, features::ALL))).collect();
+            MOSDMap { incremental_maps, oldest_map: 1, newest_map: 6, ..MOSDMap::default() }
+        };
+        osd.new_maps(cx, &message(&[4, 6]), true);
+        osd.new_maps(cx, &MOSDMap { maps: [(6, newest.encode_canonical())].into(), ..message(&[]) }, true);
+        assert_eq!(osd.epoch(), 3);
+        osd.new_maps(cx, &message(&[4, 5, 6]), true);
+        assert_eq!(osd.epoch(), 6);
+    }
 
     #[test]
     fn an_osd_that_is_down_is_not_pinged_any_more() {

@@ -37,6 +37,8 @@ pub enum MapError {
     Decode { what: String, source: denc::DecodeError },
     #[error("{0} is missing in the store")]
     Missing(String),
+    #[error("epoch {0} is not among them")]
+    LeftOut(Epoch),
     #[error("no OSD has used this store yet: start the OSD once, and stop it again")]
     Unused,
     #[error("incremental {epoch} does not apply to map {on}: {why}")]
@@ -66,7 +68,7 @@ pub(crate) fn full_object(epoch: Epoch) -> GHObject {
     meta_object(&format!("osdmap.{epoch}"))
 }
 
-fn inc_object(epoch: Epoch) -> GHObject {
+pub(crate) fn inc_object(epoch: Epoch) -> GHObject {
     meta_object(&format!("inc_osdmap.{epoch}"))
 }
 
@@ -177,14 +179,20 @@ impl Maps {
     }
 
     /// Looks up the maps that are stored now, without borrowing `self`. Those that are not in memory are read one at a time: a
-    /// cluster that has been degraded for long has thousands.
-    pub fn lookup<'a>(&self, store: &'a dyn ObjectRead) -> impl Fn(Epoch) -> Option<Arc<OsdMap>> + use<'a> {
+    /// cluster that has been degraded for long has thousands. A damaged map is an error; one that is not stored is not.
+    pub fn lookup<'a>(
+        &self,
+        store: &'a dyn ObjectRead,
+    ) -> impl Fn(Epoch) -> Result<Option<Arc<OsdMap>>, MapError> + use<'a> {
         let (mut known, oldest) = (self.cache.clone(), self.superblock.oldest_map.max(1));
         known.insert(self.epoch(), self.current.clone());
         move |epoch| match known.get(&epoch) {
-            _ if epoch < oldest => None,
-            Some(map) => Some(map.clone()),
-            None => Self::read(store, epoch).ok().map(Arc::new),
+            _ if epoch < oldest => Ok(None),
+            Some(map) => Ok(Some(map.clone())),
+            None => match Self::read(store, epoch) {
+                Err(MapError::Missing(_)) => Ok(None),
+                read => read.map(|map| Some(Arc::new(map))),
+            },
         }
     }
 
@@ -349,7 +357,7 @@ fn one_map(before: &OsdMap, epoch: Epoch, m: &MOSDMap) -> Result<(OsdMap, Bytes,
             decode_map(full.clone()).map_err(|source| MapError::Decode { what: format!("osdmap.{epoch}"), source })?;
         return Ok((map, full.clone(), inc_raw));
     }
-    let raw = inc_raw.ok_or_else(|| MapError::Missing(format!("inc_osdmap.{epoch}")))?;
+    let raw = inc_raw.ok_or(MapError::LeftOut(epoch))?;
     let inc: Incremental = Decoder::new(raw.clone())
         .get()
         .map_err(|source| MapError::Decode { what: format!("inc_osdmap.{epoch}"), source })?;

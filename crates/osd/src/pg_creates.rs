@@ -78,40 +78,52 @@ impl Osd {
         active.into_iter().for_each(|id| self.pg_created(cx, id.pgid));
     }
 
-    fn create_pg(&mut self, cx: &mut Cx, id: SpgId, created: Epoch, stamp: UTime) {
+    pub(crate) fn create_pg(&mut self, cx: &mut Cx, id: SpgId, created: Epoch, stamp: UTime) {
         if self.pgs.contains_key(&id) {
             return;
         }
         let Some(maps) = &self.maps else { return };
         let map = maps.current().clone();
         if map.pg_exists(id.pgid) && map.pg_to_up_acting(id.pgid).acting_primary == self.setup.whoami {
-            let lookup = maps.lookup(cx.store);
-            let pg = Pg::create(id, &mut self.env(cx, &map), created, stamp, &lookup);
-            self.add_pg(cx, id, pg);
+            self.add_new_pg(cx, id, |env, maps| Pg::create(id, env, created, stamp, maps));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use messages::MOSDMap;
+    use node::Output;
+    use os::Coll;
     use osdmap::Incremental;
-    use types::{PgId, PgPool, Uuid};
+    use types::PgId;
 
     use super::*;
-    use crate::testing::{at, learn, osd};
+    use crate::maps::{Maps, full_object, inc_object};
+    use crate::testing::{at, learn, led_by, osd, with_pool};
+
+    /// It would not know that osd.1 may have written to the PG.
+    #[test]
+    fn no_pg_is_created_without_the_maps_since_it_was_requested() {
+        let ((mut osd, mut store), id) = (osd(), SpgId::from(PgId::new(1, 0)));
+        let maps = osd.maps.as_mut().unwrap();
+        let encoded = |inc: Incremental| (inc.epoch, denc::to_bytes(&inc, types::features::ALL));
+        let incremental_maps = [with_pool(), led_by(3, 0)].map(encoded).into();
+        store.apply(&maps.add(&MOSDMap { incremental_maps, ..MOSDMap::default() }, false).unwrap().txn).unwrap();
+        *maps = Maps::load(&store).unwrap().unwrap();
+        for oid in [full_object(2), inc_object(2)] {
+            store.make_data_unreadable(Coll::Meta, &oid).unwrap();
+        }
+        let mut out = Vec::new();
+        osd.create_pg(&mut Cx { now: at(2), store: &store, out: &mut out }, id, 2, UTime::default());
+        assert!(osd.pgs.is_empty() && osd.pg_out.is_empty());
+        assert!(matches!(out.last(), Some(Output::Exit { code: 1 })), "{out:?}");
+    }
 
     #[test]
     fn a_request_waits_for_the_map_in_which_this_osd_leads_the_pg() {
         let ((osd, store), id) = (osd(), SpgId::from(PgId::new(1, 0)));
-        let led_by = |epoch, primary| {
-            let mut inc = Incremental::new(Uuid::default(), epoch);
-            inc.new_pg_temp.insert(id.pgid, vec![primary]);
-            inc
-        };
-        let mut first = led_by(2, 1);
-        first.new_up_client.insert(0, node::Listening::default().public.into());
-        first.new_pools.insert(1, PgPool { kind: 1, size: 1, pg_num: 1, pgp_num: 1, ..PgPool::default() });
-        let (mut osd, _) = learn(osd, &store, first, 1);
+        let (mut osd, _) = learn(osd, &store, with_pool(), 1);
         let cx = &mut Cx { now: at(2), store: &store, out: &mut Vec::new() };
         let pgs = [(id, (2, UTime::default()))].into();
         osd.pg_creates_requested(cx, &MOSDPGCreate2 { epoch: 3, pgs, ..MOSDPGCreate2::default() });

@@ -1,5 +1,6 @@
 //! The PGs of this OSD: calling them, and performing their outputs.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use node::{Dest, Endpoint, Now, Output, Token};
 use os::{Coll, Transaction};
 use osdmap::OsdMap;
 use pg::{Env, Pg, PgOutput};
-use types::{EntityName, OsdId, SpgId, error_chain};
+use types::{EntityName, Epoch, OsdId, SpgId, error_chain};
 
 use crate::context::Cx;
 use crate::{Osd, Timer, copy_from};
@@ -266,11 +267,24 @@ impl Osd {
 
     /// A peer sent a message for a PG that has to be created first.
     pub(crate) fn create_pg_for_peer(&mut self, cx: &mut Cx, id: SpgId, msg: &Message) {
+        self.add_new_pg(cx, id, |env, maps| Pg::create_for_peer(id, env, msg, maps));
+    }
+
+    /// Adds the PG that `create` makes from the stored maps. If one of them is damaged, the OSD ends instead: the PG would not
+    /// know who may have written to it in that epoch.
+    pub(crate) fn add_new_pg(
+        &mut self,
+        cx: &mut Cx,
+        id: SpgId,
+        create: impl FnOnce(&mut Env, &dyn Fn(Epoch) -> Option<Arc<OsdMap>>) -> Pg,
+    ) {
         let Some(maps) = &self.maps else { return };
-        let map = maps.current().clone();
-        let lookup = maps.lookup(cx.store);
-        let pg = Pg::create_for_peer(id, &mut self.env(cx, &map), msg, &lookup);
-        self.add_pg(cx, id, pg);
+        let (map, lookup, damage) = (maps.current().clone(), maps.lookup(cx.store), OnceCell::new());
+        let intact = |epoch| lookup(epoch).map_err(|e| damage.set(e)).ok().flatten();
+        let pg = create(&mut self.env(cx, &map), &intact);
+        let Some(e) = damage.get() else { return self.add_pg(cx, id, pg) };
+        self.pg_out.clear();
+        cx.fail(format!("cannot create pg {id}: {}", error_chain(e)));
     }
 
     pub(crate) fn add_pg(&mut self, cx: &mut Cx, id: SpgId, pg: Pg) {

@@ -7,7 +7,7 @@ use node::{ConnId, Dest, Endpoint, Now, Output, Peer};
 use os::MemStore;
 use osdmap::Incremental;
 use pg::Session;
-use types::{EntityAddrVec, EntityName, Epoch, UTime, Uuid, osd_state};
+use types::{EntityAddrVec, EntityName, Epoch, OsdId, PgId, PgPool, UTime, Uuid, osd_state};
 
 use crate::context::Cx;
 use crate::maps::Maps;
@@ -85,4 +85,19 @@ pub(crate) fn client_with(osd: &mut Osd, conn: u64, caps: &str) {
     };
     let c = Conn { session: Session::new(peer).into(), via: Endpoint::Public, sent_epoch: 0, last_op: None };
     osd.conns.insert(ConnId(conn), c);
+}
+
+/// A map in which one OSD has PG 1.0.
+pub(crate) fn led_by(epoch: Epoch, primary: OsdId) -> Incremental {
+    let mut inc = Incremental::new(Uuid::default(), epoch);
+    inc.new_pg_temp.insert(PgId::new(1, 0), vec![primary]);
+    inc
+}
+
+/// The second map. Both OSDs are up, and there is a pool with one PG, which osd.1 has.
+pub(crate) fn with_pool() -> Incremental {
+    let mut inc = led_by(2, 1);
+    inc.new_up_client.insert(0, node::Listening::default().public.into());
+    inc.new_pools.insert(1, PgPool { kind: 1, size: 1, pg_num: 1, pgp_num: 1, ..PgPool::default() });
+    inc
 }
