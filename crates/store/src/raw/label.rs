@@ -182,12 +182,23 @@ impl Label {
     }
 }
 
+/// How often the copy at this place was written, if it is intact.
+fn times_written(device: &dyn BlockDevice, place: u64) -> Option<u64> {
+    Some(read_copy(device, place).ok()??.ok()?.written)
+}
+
+/// Whether the last [`Label::write`] reached both copies. If not, the newer one may not even be synced, and nothing must come to
+/// depend on it.
+pub fn copies_agree(device: &dyn BlockDevice) -> bool {
+    let [first, second] = PLACES.map(|place| times_written(device, place));
+    first == second
+}
+
 /// The order in which to write the copies. An earlier crash may have left only one that is intact and current, and that one
 /// must stay until the other has been written.
 fn worse_first(device: &dyn BlockDevice) -> [u64; 2] {
-    let written = |place: u64| Some(read_copy(device, place).ok()??.ok()?.written);
     let [first, second] = PLACES;
-    if written(second) < written(first) { [second, first] } else { PLACES }
+    if times_written(device, second) < times_written(device, first) { [second, first] } else { PLACES }
 }
 
 /// `AT:FIRST+BLOCKS`, shortened by what follows from the piece before it: `AT:` if it continues that one, `FIRST` to the
@@ -284,7 +295,8 @@ mod tests {
 
     fn label() -> Label {
         let meta = [("whoami".to_owned(), "3".to_owned())].into();
-        let superblock = Superblock { uuid: Uuid::from_random([7; 16]), size: 64 << 20, wal_ring: 1 << 20, meta };
+        let superblock =
+            Superblock { uuid: Uuid::from_random([7; 16]), size: 64 << 20, wal_ring: 1 << 20, meta };
         let piece = |at, on, first| Piece { at, on, first, blocks: 16 };
         let pieces = [(0, Role::Db, 7000), (16, Role::Block, 9000), (32, Role::Block, 8000), (48, Role::Db, 8000)];
         let pieces = pieces.map(|(at, on, first)| piece(at, on, first)).into();

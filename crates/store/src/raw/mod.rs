@@ -281,6 +281,9 @@ impl Disks {
         let wal_space = |wal: &dyn BlockDevice| DeviceSpace { size: wal.len(), used: LOG_AT + superblock.wal_ring };
         let wal = self.get(Role::Wal).map(|wal| (wal.clone(), wal_space(&**wal)));
         let segments = Arc::new(Segments::new(block.clone(), db, main, true)?.with_wal(wal));
+        if !label::copies_agree(&*block) {
+            segments.mark_changed();
+        }
         let devices = Devices {
             block,
             wal: Arc::new(log::LogDevice::new(self.log().clone(), LOG_AT, superblock.wal_ring)),

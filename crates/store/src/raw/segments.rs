@@ -308,8 +308,13 @@ impl Segments {
     /// Changes the superblock on the disk.
     pub fn relabel(&self, change: impl FnOnce(&mut Label)) -> io::Result<()> {
         change(&mut locked(&self.label));
-        self.write_map().changed = true;
+        self.mark_changed();
         self.sync()
+    }
+
+    /// Has the next sync write the superblock.
+    pub fn mark_changed(&self) {
+        self.write_map().changed = true;
     }
 
     /// Finds blocks for a segment, in as few pieces as there are long enough free runs.
@@ -611,5 +616,33 @@ mod tests {
             failed
         });
         assert!(failures.count() > 3);
+    }
+
+    /// A process that is killed leaves a superblock that is not synced, and a power failure one that is in one place only.
+    #[test]
+    fn what_is_synced_after_a_start_does_not_depend_on_a_half_written_superblock() {
+        let (at, data) = (4 << 20, [7; 100]);
+        for (others, loses_power) in [(&[(Role::Db, 20 << 20)][..], false), (&[], true)] {
+            let failures = (0..).take_while(|ops| {
+                let disk = SimDisk::raw(64 << 20, 1 << 20, others);
+                let kv = opened(&disk).0;
+                kv.write_at(at, &[1; 100]).unwrap();
+                disk.fail_after(Some(*ops));
+                let failed = kv.sync().is_err();
+                disk.fail_after(None);
+                let disk = if loses_power { disk.crash(CrashLoss::All, &mut |_| 0) } else { disk };
+                let kv = opened(&disk).0;
+                kv.write_at(at, &data).unwrap();
+                kv.sync().unwrap();
+                for bad_copy in [None].into_iter().chain(PLACES.map(Some).into_iter().filter(|_| loses_power)) {
+                    let (disk, mut found) = (disk.crash(CrashLoss::All, &mut |_| 0), [0; 100]);
+                    bad_copy.into_iter().for_each(|place| disk.block.make_page_unreadable(place / BLOCK));
+                    let read = opened(&disk).0.read_at(at, &mut found);
+                    assert!(read.is_ok() && found == data, "{others:?}, {ops} steps, bad: {bad_copy:?}");
+                }
+                failed
+            });
+            assert!(failures.count() > 3);
+        }
     }
 }
