@@ -216,6 +216,7 @@ fn store_target() -> Target {
         uuid: Uuid::from_random([9; 16]),
         size: Geometry::new(Uuid::from_random([9; 16]), 64 << 20).size,
         wal_ring: 256 << 10,
+        log_tag: None,
         meta: Default::default(),
     };
     let options = || Options {

@@ -209,7 +209,7 @@ impl StoreDisk {
     pub fn new(uuid: Uuid, size: u64) -> Self {
         let disk = SimDisk::new();
         disk.block.set_len(size).and_then(|()| disk.block.sync()).expect("a new disk has no faults");
-        let superblock = Superblock { uuid, size, wal_ring: WAL_RING, meta: SortedMap::new() };
+        let superblock = Superblock { uuid, size, wal_ring: WAL_RING, log_tag: None, meta: SortedMap::new() };
         Self::opened(disk, Some(superblock))
     }
 

@@ -221,7 +221,7 @@ mod tests {
 
     fn superblock() -> Superblock {
         let uuid = Uuid::from_random([9; 16]);
-        Superblock { uuid, size: 16 << 20, wal_ring: 1 << 20, meta: [].into() }
+        Superblock { uuid, size: 16 << 20, wal_ring: 1 << 20, log_tag: None, meta: [].into() }
     }
 
     #[test]

@@ -180,7 +180,8 @@ impl Store {
         devices.block.sync()?;
         kv::open(devices.kv.clone(), 0)?;
         let Geometry { uuid, size, wal_ring } = *geometry;
-        Ok(Superblock { uuid, size, wal_ring, meta }.write(dir)?)
+        let log_tag = Some(superblock::new_log_tag()?);
+        Ok(Superblock { uuid, size, wal_ring, log_tag, meta }.write(dir)?)
     }
 
     /// Creates a store on raw devices. `dir`, which may exist, gets links to them.
@@ -414,7 +415,7 @@ impl Store {
             space,
             active_log_bytes: 0,
             replaced_by_large: 0,
-            freeze_point: FreezePoint::new(superblock.tag()),
+            freeze_point: FreezePoint::new(superblock.short_uuid()),
         };
         // Space beyond the largest block number can never be used, so it must not be reported as free.
         let (size, ring) = (superblock.size.min(BLOCKS_MAX * BLOCK), superblock.wal_ring);
@@ -638,8 +639,13 @@ mod tests {
     }
 
     fn empty_store_with(options: Options) -> (SimDisk, Superblock, Store) {
-        let superblock =
-            Superblock { uuid: Uuid::from_random([3; 16]), size: 64 << 20, wal_ring: 1 << 20, meta: [].into() };
+        let superblock = Superblock {
+            uuid: Uuid::from_random([3; 16]),
+            size: 64 << 20,
+            wal_ring: 1 << 20,
+            log_tag: None,
+            meta: [].into(),
+        };
         let disk = SimDisk::new();
         let store = Store::open_devices(disk.devices(), options, "sim", &superblock).unwrap();
         (disk, superblock, store)
@@ -865,7 +871,8 @@ mod tests {
 
     /// Writes, clones and reads objects that begin at the block `first` of a disk of `size` bytes.
     fn works_from_block(size: u64, first: u64) {
-        let superblock = Superblock { uuid: Uuid::from_random([3; 16]), size, wal_ring: 4 << 20, meta: [].into() };
+        let superblock =
+            Superblock { uuid: Uuid::from_random([3; 16]), size, wal_ring: 4 << 20, log_tag: None, meta: [].into() };
         let (disk, coll) = (SimDisk::new(), Coll::Meta);
         let open = || Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap();
         let object = |name: &str| GHObject::from(HObject { oid: name.into(), ..HObject::default() });

@@ -14,9 +14,11 @@ use types::Uuid;
 use crate::crc::crc32c;
 use crate::raw::{self, DeviceError, Role};
 
-/// The format that is written. Formats 2 to 5 are read as well; opening a store converts them.
-pub const FORMAT: u32 = 6;
-const READABLE: [u32; 5] = [2, 3, 4, 5, FORMAT];
+/// The format of new stores.
+pub const FORMAT: u32 = 7;
+/// The format of stores without a [`Superblock::log_tag`]. Opening a store of formats 2 to 5 converts it to this one.
+const FORMAT_WITHOUT_TAG: u32 = 6;
+const READABLE: [u32; 6] = [2, 3, 4, 5, FORMAT_WITHOUT_TAG, FORMAT];
 const FIRST_LINE: &str = "spirula store, format";
 /// The line before it on a raw device. Programs that look for unused disks (`blkid`, `mkfs`, `ceph-volume`) know it, and no
 /// signature of ours.
@@ -28,6 +30,9 @@ pub struct Superblock {
     /// Maximum size of data, log and metadata together.
     pub size: u64,
     pub wal_ring: u64,
+    /// A random number that marks the batches of the log. Clients know the uuid but not this, so they cannot write data that
+    /// passes for a batch in the ring's next round.
+    pub log_tag: Option<u64>,
     /// Metadata of the owner: `whoami`, `fsid`, `magic`, …
     pub meta: SortedMap<String, String>,
 }
@@ -58,6 +63,10 @@ pub type Fields = SortedMap<String, String>;
 impl Superblock {
     /// Identifies this store in its log, so that another store's log is never replayed.
     pub fn tag(&self) -> u64 {
+        self.log_tag.unwrap_or_else(|| self.short_uuid())
+    }
+
+    pub(crate) fn short_uuid(&self) -> u64 {
         u64::from_le_bytes(self.uuid.0[..8].try_into().expect("8 bytes"))
     }
 
@@ -66,8 +75,12 @@ impl Superblock {
     }
 
     pub(crate) fn to_text_with(&self, more: &Fields) -> String {
-        let mut text = format!("{FIRST_LINE} {FORMAT}\nuuid = {}\n", self.uuid);
+        let format = if self.log_tag.is_some() { FORMAT } else { FORMAT_WITHOUT_TAG };
+        let mut text = format!("{FIRST_LINE} {format}\nuuid = {}\n", self.uuid);
         text += &format!("size = {}\nwal_ring = {}\n", self.size, self.wal_ring);
+        if let Some(tag) = self.log_tag {
+            text += &format!("log_tag = {tag:016x}\n");
+        }
         for (name, value) in more {
             text += &format!("{name} = {value}\n");
         }
@@ -98,10 +111,15 @@ impl Superblock {
         let fields: SortedMap<_, _> = body.lines().filter_map(|l| l.split_once(" = ")).collect();
         let number = |name| fields.get(name).and_then(|v| v.parse().ok()).ok_or(Damaged("a size is missing"));
         let meta = fields.iter().filter_map(|(k, v)| Some((k.strip_prefix("meta.")?.to_owned(), (*v).to_owned())));
+        let log_tag = || {
+            let tag = fields.get("log_tag").and_then(|v| u64::from_str_radix(v, 16).ok());
+            tag.ok_or(Damaged("the tag of the log is missing"))
+        };
         let superblock = Self {
             uuid: fields.get("uuid").and_then(|v| v.parse().ok()).ok_or(Damaged("the uuid is missing"))?,
             size: number("size")?,
             wal_ring: number("wal_ring")?,
+            log_tag: (format == FORMAT.to_string()).then(log_tag).transpose()?,
             meta: meta.collect(),
         };
         Ok((superblock, fields.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()))
@@ -136,7 +154,7 @@ impl Superblock {
         let text = read.map(|_| String::from_utf8_lossy(&head)).unwrap_or_default();
         let text = text.strip_prefix(SIGNATURE).unwrap_or(&text);
         let format = text.lines().next().and_then(|line| line.strip_prefix(FIRST_LINE)?.trim().parse::<u32>().ok());
-        format.is_some_and(|format| format < FORMAT)
+        format.is_some_and(|format| format < FORMAT_WITHOUT_TAG)
     }
 
     /// Writes the superblock again if it has an older format, so that programs that do not know the present one refuse the
@@ -157,6 +175,13 @@ impl Superblock {
         fs::rename(&tmp, dir.join("superblock"))?;
         File::open(dir)?.sync_all()
     }
+}
+
+/// A [`Superblock::log_tag`] for a new store.
+pub(crate) fn new_log_tag() -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
 }
 
 /// The text before its checksum.
@@ -194,12 +219,15 @@ mod tests {
     #[test]
     fn a_superblock_comes_back_and_a_changed_one_does_not() {
         let meta = [("whoami".to_owned(), "3".to_owned())].into();
-        let sb = Superblock { uuid: Uuid::from_random([7; 16]), size: 10 << 30, wal_ring: 1 << 20, meta };
+        let sb =
+            Superblock { uuid: Uuid::from_random([7; 16]), size: 10 << 30, wal_ring: 1 << 20, log_tag: Some(10), meta };
         let text = sb.to_text();
         assert_eq!(Superblock::from_text(&text).unwrap(), sb);
+        let older = Superblock { log_tag: None, ..sb };
+        assert_eq!(Superblock::from_text(&older.to_text()).unwrap(), older);
         assert!(matches!(Superblock::from_text(&text.replace("= 3", "= 4")), Err(SuperblockError::Damaged(_))));
-        for format in ["1", "7", "60", ""] {
-            let other = text.replace("format 6", &format!("format {format}"));
+        for format in ["1", "8", "70", ""] {
+            let other = text.replace("format 7", &format!("format {format}"));
             assert!(matches!(Superblock::from_text(&other), Err(SuperblockError::OtherFormatOrDamaged(_))), "{format}");
             let body = other.split("crc32c").next().unwrap();
             let intact = format!("{body}crc32c = {:08x}\n", crc32c(body.as_bytes()));

@@ -15,7 +15,8 @@
 //! record that refers to them (see [`crate::record::SpilledMeta`]).
 //! A batch is written in one piece, and the next one only after it was synced. So a crash can damage only the last
 //! batch. An intact batch after a damaged one means that something else changed the log, and the store refuses to open.
-//! The checksum covers position and tag, so batches of earlier rounds or other stores are never accepted.
+//! The checksum covers position and tag, so batches of earlier rounds or other stores are never accepted. Nor is data of
+//! an earlier round that looks like a batch, if clients cannot know the tag ([`crate::Superblock::log_tag`]).
 //!
 //! Batches are written with direct I/O, which needs whole blocks of 4 KiB. So each write repeats the beginning of the
 //! block in which the batch starts (identical bytes, so a torn write does no harm) and ends with zeros, which must not
@@ -541,9 +542,12 @@ fn body_hash(body: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use os::{Coll, Transaction, TxOp};
+
     use super::*;
     use crate::record::{Meta, Piece};
     use crate::sim::SimDevice;
+    use crate::{Geometry, OpenError, Options, Store, Superblock};
 
     const RING: u64 = 40 << 20;
 
@@ -553,6 +557,48 @@ mod tests {
             Meta::Inline(Bytes::copy_from_slice(&n.to_le_bytes())),
             vec![Piece { phys: 1, blocks: 74, data, cached: false }],
         )
+    }
+
+    /// Clients know the uuid of an OSD, and their data stays in the ring until the next round.
+    #[test]
+    fn data_of_a_client_does_not_pass_for_a_batch() {
+        open_after_forgery(|new| new).unwrap();
+        let as_format_6 = open_after_forgery(|new| Superblock { log_tag: None, ..new });
+        assert!(matches!(as_format_6, Err(OpenError::Wal(WalError::Damaged { .. }))), "the forgery is not valid");
+    }
+
+    /// Opens a store to which a client has written a batch for the next round.
+    fn open_after_forgery(change: fn(Superblock) -> Superblock) -> Result<(), OpenError> {
+        let (ring, uuid) = (1 << 20, types::Uuid::from_random([3; 16]));
+        let dir = std::env::temp_dir().join(format!("spirula-forged-batch-{}", std::process::id()));
+        Store::mkfs(&dir, &Geometry { uuid, size: 64 << 20, wal_ring: ring }, [].into()).unwrap();
+        change(Superblock::read(&dir).unwrap()).write(&dir).unwrap();
+        let store = Store::open_unthreaded(&dir, Options::default()).unwrap();
+        let commit = |op| {
+            store.submit(0, &Transaction { ops: vec![op] }).unwrap();
+            store.commit_step().unwrap();
+        };
+        // Returns where the data is logged. A client would find that out by trial.
+        let write = |name: &str, data: Vec<u8>| {
+            let oid = types::HObject { oid: name.into(), ..Default::default() }.into();
+            commit(TxOp::Write { coll: Coll::Meta, oid, off: 0, data: data.clone().into(), fadvise: 0 });
+            memchr::memmem::find(&std::fs::read(dir.join("wal")).unwrap(), &data).unwrap() as u64
+        };
+        commit(TxOp::MkColl { coll: Coll::Meta, bits: 0 });
+        let (first, second) = (write("a", vec![0xaa; 2000]), write("b", vec![0xbb; 2000]));
+        let next = 2 * second - first;
+        let (mut header, pos) = ([0; HEADER], next.next_multiple_of(ALIGN));
+        let tag = u64::from_le_bytes(*uuid.0.first_chunk().unwrap());
+        header[..40].copy_from_slice([MAGIC, tag, ring + pos, u64::MAX, 1].map(u64::to_le_bytes).as_flattened());
+        let crc = batch_crc(header, &[]);
+        header[40..44].copy_from_slice(&crc.to_le_bytes());
+        let mut data = vec![0xcc; 2000];
+        data[(pos - next) as usize..][..HEADER].copy_from_slice(&header);
+        assert_eq!(write("c", data), next);
+        store.close().unwrap();
+        let opened = Store::open_unthreaded(&dir, Options::default()).map(drop);
+        std::fs::remove_dir_all(&dir).unwrap();
+        opened
     }
 
     #[test]

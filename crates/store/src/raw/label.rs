@@ -296,7 +296,7 @@ mod tests {
     fn label() -> Label {
         let meta = [("whoami".to_owned(), "3".to_owned())].into();
         let superblock =
-            Superblock { uuid: Uuid::from_random([7; 16]), size: 64 << 20, wal_ring: 1 << 20, meta };
+            Superblock { uuid: Uuid::from_random([7; 16]), size: 64 << 20, wal_ring: 1 << 20, log_tag: Some(1), meta };
         let piece = |at, on, first| Piece { at, on, first, blocks: 16 };
         let pieces = [(0, Role::Db, 7000), (16, Role::Block, 9000), (32, Role::Block, 8000), (48, Role::Db, 8000)];
         let pieces = pieces.map(|(at, on, first)| piece(at, on, first)).into();

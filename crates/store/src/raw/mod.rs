@@ -177,12 +177,14 @@ impl Disks {
         &self,
         uuid: Uuid,
         ring: u64,
+        log_tag: u64,
         created: u64,
         meta: SortedMap<String, String>,
     ) -> Result<(), OpenError> {
         let others: Vec<Role> = self.0.iter().map(|(role, ..)| *role).filter(|role| *role != Role::Block).collect();
         let label = |role: Role, device: &dyn BlockDevice| {
-            let superblock = Superblock { uuid, size: device.len(), wal_ring: ring, meta: meta.clone() };
+            let superblock =
+                Superblock { uuid, size: device.len(), wal_ring: ring, log_tag: Some(log_tag), meta: meta.clone() };
             Label {
                 superblock,
                 role,
@@ -430,6 +432,7 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
     if let Some((_, path)) = paths.all().find(|(_, path)| !disk::partitions(path).is_empty()) {
         return Err(DeviceError::Partitioned(path.display().to_string()).into());
     }
+    let log_tag = crate::superblock::new_log_tag()?;
     let created = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_nanos() as u64);
     newest::record(dir, uuid, created)?;
     for (role, _) in linked(dir) {
@@ -446,5 +449,5 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
         (None, Some(_)) => (log_space / 4).min(LOG_MAX),
         (None, None) => Geometry::new(uuid, disks.block().len()).wal_ring,
     };
-    disks.format(uuid, ring / BLOCK * BLOCK, created, meta)
+    disks.format(uuid, ring / BLOCK * BLOCK, log_tag, created, meta)
 }

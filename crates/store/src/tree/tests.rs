@@ -522,8 +522,13 @@ fn a_damaged_map_of_used_blocks_is_made_again_from_the_rows() {
 #[test]
 fn a_store_with_a_damaged_map_of_used_blocks_opens_without_space_for_a_new_one() {
     let ((disk, space), coll, oid) = (SimDisk::within(32 << 20), Coll::Meta, GHObject::from(HObject::default()));
-    let superblock =
-        Superblock { uuid: Uuid::from_random([9; 16]), size: 16 << 20, wal_ring: 1 << 20, meta: [].into() };
+    let superblock = Superblock {
+        uuid: Uuid::from_random([9; 16]),
+        size: 16 << 20,
+        wal_ring: 1 << 20,
+        log_tag: None,
+        meta: [].into(),
+    };
     let open = || Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap();
     let write = TxOp::Write { coll, oid: oid.clone(), off: 0, data: "data".into(), fadvise: 0 };
     let store = open();

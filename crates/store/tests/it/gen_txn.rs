@@ -74,7 +74,7 @@ pub fn object(n: u64) -> GHObject {
 pub fn superblock() -> Superblock {
     let Geometry { uuid, size, wal_ring } =
         Geometry { uuid: Uuid::from_random([9; 16]), size: 64 << 20, wal_ring: 256 << 10 };
-    Superblock { uuid, size, wal_ring, meta: Default::default() }
+    Superblock { uuid, size, wal_ring, log_tag: None, meta: Default::default() }
 }
 
 pub fn options() -> Options {

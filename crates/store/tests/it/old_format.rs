@@ -1,4 +1,4 @@
-//! Stores of formats 2 to 5, as the programs that wrote them left them, with transactions in their logs.
+//! Stores of formats 2 to 6, as the programs that wrote them left them, with transactions in their logs.
 
 use std::fs;
 use std::io::Read;
@@ -30,9 +30,9 @@ impl Drop for Dir {
 }
 
 #[test]
-fn an_older_store_opens_whole_and_has_the_new_format_from_then_on() {
+fn an_older_store_opens_whole_and_has_format_6_from_then_on() {
     // The first program that wrote format 4 encoded metadata differently.
-    ["2", "3", "4-first", "4", "5"].into_iter().for_each(opens_whole);
+    ["2", "3", "4-first", "4", "5", "6"].into_iter().for_each(opens_whole);
 }
 
 fn opens_whole(old: &str) {
