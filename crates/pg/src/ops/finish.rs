@@ -42,7 +42,7 @@ impl Exec<'_, '_> {
             Err(Stop::Blocked(why)) => return Executed::Blocked(why),
         };
         // An object that was created and deleted by the same vector never existed (Ceph: `PGTransaction::remove`).
-        let never_existed = !self.before.exists && !self.obs.exists;
+        let never_existed = !self.obs.exists && !self.before.exists && !self.was_lost();
         if !self.modify || never_existed {
             return self.nothing_changed(reply, result);
         }

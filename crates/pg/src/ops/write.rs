@@ -6,6 +6,7 @@ use types::errno::{EEXIST, EFBIG, EINVAL, ENOENT};
 use types::pool::flag;
 use types::{SnapId, object_flag, op, op_flag};
 
+use super::Loss;
 use super::exec::{Exec, Step, decoded, kib};
 use crate::watch::Effect;
 
@@ -208,8 +209,17 @@ impl Exec<'_, '_> {
         before != (object_size, write_size, flags)
     }
 
+    /// Whether the object should have existed before this vector, but no member has it.
+    pub fn was_lost(&self) -> bool {
+        !self.before.exists && self.env.availability.loss(self.soid()) == Loss::Total
+    }
+
     /// Deletes the object. If it has clones, or gets one by this, it stays as a whiteout for their snapset.
     pub fn delete(&mut self) -> Step {
+        // The log has to show the deletion, or the object would still count as lost.
+        if !self.modify && self.was_lost() {
+            self.create_object();
+        }
         let newest: Option<&SnapId> = self.snapc.snaps.first();
         let will_clone = newest.is_some_and(|s| *s > self.snapset.seq);
         let whiteout = !self.snapset.clones.is_empty() || will_clone;
