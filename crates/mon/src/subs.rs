@@ -137,11 +137,25 @@ impl Mon {
             cx.send(conn, m);
             next += 1;
         }
+        // An OSD needs each epoch, and asks another monitor for one that is left out.
+        let may_skip = self.sessions.get(conn).is_some_and(|session| !session.peer.name.is_osd());
         while next <= newest {
-            let last = newest.min(next + MAPS_MAX - 1);
-            let m = self.maps_between(cx, next, last);
-            next = m.last().unwrap_or(last) + 1;
-            cx.send(conn, m);
+            let mut m = self.maps_between(cx, next, newest.min(next + MAPS_MAX - 1));
+            if m.last().is_none() && may_skip {
+                self.skip_unreadable(cx, next, &mut m);
+            }
+            next = m.last().unwrap_or(next) + 1;
+            if m.last().is_some() {
+                cx.send(conn, m);
+            }
+        }
+    }
+
+    /// Adds the first full map after an epoch that cannot be read. To the peer, those before it have been deleted.
+    fn skip_unreadable(&self, cx: &mut Cx, epoch: Epoch, m: &mut MOSDMap) {
+        if let Some((next, full)) = (epoch + 1..=self.state.osdmap.epoch).find_map(|e| Some((e, self.full(cx, e)?))) {
+            m.oldest_map = next;
+            m.maps.insert(next, full);
         }
     }
 
@@ -150,14 +164,14 @@ impl Mon {
         m.last().is_none() || m.bytes() + map.len() as u64 <= self.config.u64("osd_map_message_max_bytes")
     }
 
-    /// These epochs, or as many of them as fit.
+    /// These epochs, as far as they fit and can be read.
     fn maps_between(&self, cx: &mut Cx, first: Epoch, last: Epoch) -> MOSDMap {
         let mut m = self.map_message();
         for epoch in first..=last {
             // The oldest epoch has no predecessor that an increment could be applied to.
             let inc = if epoch > self.state.first_map { self.inc(cx, epoch) } else { None };
             let is_full = inc.is_none();
-            let Some(map) = inc.or_else(|| self.full(cx, epoch)) else { continue };
+            let Some(map) = inc.or_else(|| self.full(cx, epoch)) else { break };
             if !self.fits_into(&m, &map) {
                 break;
             }

@@ -11,7 +11,9 @@ use types::{Epoch, OsdId, error_chain};
 
 use crate::Osd;
 use crate::context::Cx;
-use crate::maps::MapError;
+
+/// A monitor that sends this many messages in a row without the next map does not have it. Single ones can cross a request.
+const GAPS_MAX: u32 = 10;
 
 /// Which maps there are in the cluster, as far as this OSD knows.
 #[derive(Debug, Default)]
@@ -22,8 +24,10 @@ pub(crate) struct ClusterMaps {
     pub newest: Epoch,
     /// The newest epoch that was mentioned anywhere and that the monitors were asked for.
     requested: Epoch,
-    /// An incremental from the monitors did not apply, so they were asked for a full map. It may skip epochs.
+    /// The monitors' incrementals were of no use, so they were asked for a full map. It may skip epochs.
     full_requested: bool,
+    /// How many messages from the monitors in a row lacked the next map.
+    gaps: u32,
     /// The session with the monitors has brought no map yet. The OSD does not boot before it does, or before this time.
     pub awaited_until: Option<Duration>,
 }
@@ -40,6 +44,31 @@ impl Osd {
     /// Asks the monitors for all maps after ours, and for ours to compare it ([`crate::forked_maps`]).
     pub(crate) fn request_next_maps(&mut self, cx: &mut Cx) {
         self.request_maps_from(cx, self.epoch().max(1).into());
+    }
+
+    /// Asks the monitors for their newest map, to skip to it.
+    fn request_full_map(&mut self, cx: &mut Cx) {
+        self.cluster_maps.full_requested = true;
+        self.request_maps_from(cx, 0);
+    }
+
+    /// A message had later maps, but not the next one.
+    fn next_map_left_out(&mut self, cx: &mut Cx, from_mon: bool) {
+        self.cluster_maps.gaps += u32::from(from_mon);
+        if self.cluster_maps.gaps < GAPS_MAX {
+            return self.request_next_maps(cx);
+        }
+        self.cluster_maps.gaps = 0;
+        if self.pgs.is_empty() {
+            return self.request_full_map(cx);
+        }
+        let text = format!(
+            "the monitor does not send the map of epoch {}, which this OSD needs; trying the next monitor. If none can \
+             read it, see `spirula mon rebuild --help`",
+            self.epoch() + 1
+        );
+        cx.log(Level::Error, text);
+        self.mon.leave(cx.now, cx.out);
     }
 
     fn request_maps_from(&mut self, cx: &mut Cx, epoch: u64) {
@@ -65,14 +94,6 @@ impl Osd {
         let may_skip = has_none || from_mon && (self.cluster_maps.full_requested || m.oldest_map > maps.epoch() + 1);
         let mut added = match maps.add(m, may_skip) {
             Ok(added) => added,
-            Err(MapError::LeftOut(epoch)) if from_mon && !self.pgs.is_empty() => {
-                let text = format!(
-                    "the monitor cannot read the map of epoch {epoch}, which this OSD needs; trying the next monitor. \
-                     If none has it, see `spirula mon rebuild --help`"
-                );
-                cx.log(Level::Error, text);
-                return self.mon.leave(cx.now, cx.out);
-            }
             Err(e) => {
                 cx.log(
                     Level::Warn,
@@ -81,19 +102,17 @@ impl Osd {
                 if !from_mon {
                     return self.request_next_maps(cx);
                 }
-                self.cluster_maps.full_requested = true;
-                // To a subscription from epoch 0 the monitors send a full map.
-                return self.request_maps_from(cx, 0);
+                return self.request_full_map(cx);
             }
         };
-        if added.gap {
-            return self.request_next_maps(cx);
+        if added.gap && added.maps.is_empty() {
+            return self.next_map_left_out(cx, from_mon);
         }
         if added.maps.is_empty() {
             // It may have waited to compare its newest map.
             return self.try_boot(cx);
         }
-        self.cluster_maps.full_requested = false;
+        (self.cluster_maps.full_requested, self.cluster_maps.gaps) = (false, 0);
         self.notice_outdated_store(cx, &mut added.txn);
         self.mon_requests.maps_stored = Some(self.submit_own(cx, added.txn));
         // The next session begins with our newest map again.
@@ -112,7 +131,9 @@ impl Osd {
         self.update_state(cx);
         self.request_up_thru(cx);
         let newest = self.maps.as_ref().map_or(0, |maps| maps.superblock.newest_map);
-        if m.newest_map > newest {
+        if added.gap {
+            self.request_next_maps(cx);
+        } else if m.newest_map > newest {
             self.request_epoch(cx, m.newest_map);
         }
     }
@@ -205,11 +226,11 @@ impl Osd {
 #[cfg(test)]
 mod tests {
     use osdmap::Incremental;
-    use types::{PgId, UTime, features};
+    use types::{EntityName, PgId, UTime, features};
 
     use super::*;
     use crate::State;
-    use crate::testing::{at, learn, led_by, osd, with_pool};
+    use crate::testing::{at, learn, led_by, osd, peer, with_pool};
 
     /// In the epoch that the monitor cannot read, another OSD may have written to the PG.
     #[test]
@@ -218,6 +239,9 @@ mod tests {
         let mut osd = learn(learn(osd, &store, with_pool(), 1).0, &store, led_by(3, 0), 1).0;
         let cx = &mut Cx { now: at(2), store: &store, out: &mut Vec::new() };
         osd.create_pg(cx, PgId::new(1, 0).into(), 2, UTime::default());
+        osd.mon.set_mons(vec![monclient::MonAddr { rank: 0, addrs: Default::default() }]);
+        osd.mon.start(cx.now, cx.out);
+        assert!(osd.mon.connected(ConnId(1), &peer(EntityName::mon(0), ""), cx.out));
         let incs = [led_by(4, 0), led_by(5, 1), led_by(6, 0)];
         let mut newest = (**osd.maps.as_ref().unwrap().current()).clone();
         incs.iter().for_each(|inc| newest.apply(inc).unwrap());
@@ -227,8 +251,11 @@ mod tests {
             MOSDMap { incremental_maps, oldest_map: 1, newest_map: 6, ..MOSDMap::default() }
         };
         osd.new_maps(cx, &message(&[4, 6]), true);
-        osd.new_maps(cx, &MOSDMap { maps: [(6, newest.encode_canonical())].into(), ..message(&[]) }, true);
-        assert_eq!(osd.epoch(), 3);
+        for _ in 0..GAPS_MAX {
+            assert_eq!(osd.mon.conn(), Some(ConnId(1)));
+            osd.new_maps(cx, &MOSDMap { maps: [(6, newest.encode_canonical())].into(), ..message(&[]) }, true);
+        }
+        assert_eq!((osd.epoch(), osd.mon.conn()), (4, None));
         osd.new_maps(cx, &message(&[4, 5, 6]), true);
         assert_eq!(osd.epoch(), 6);
     }

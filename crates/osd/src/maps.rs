@@ -37,8 +37,6 @@ pub enum MapError {
     Decode { what: String, source: denc::DecodeError },
     #[error("{0} is missing in the store")]
     Missing(String),
-    #[error("epoch {0} is not among them")]
-    LeftOut(Epoch),
     #[error("no OSD has used this store yet: start the OSD once, and stop it again")]
     Unused,
     #[error("incremental {epoch} does not apply to map {on}: {why}")]
@@ -218,8 +216,8 @@ impl Maps {
         }
     }
 
-    /// Adds the maps of a message that follow the newest one. If epochs are missing in between, it adds nothing, unless
-    /// `may_skip` is set and the message continues with a full map.
+    /// Adds the maps of a message that follow the newest one, up to the first epoch that it lacks. If `may_skip` is set,
+    /// the message may begin with a later full map.
     ///
     /// # Errors
     /// If one of them does not decode or apply. Nothing is changed then.
@@ -236,7 +234,10 @@ impl Maps {
             }
             next = first;
         }
-        let mut added = Added::default();
+        let is_sent = |epoch: &Epoch| m.maps.contains_key(epoch) || m.incremental_maps.contains_key(epoch);
+        let newest = (next..=last).take_while(is_sent).last();
+        let mut added = Added { gap: newest != Some(last), ..Added::default() };
+        let Some(last) = newest else { return Ok(added) };
         let mut encoded = Vec::new();
         let mut map = self.current.clone();
         for epoch in next..=last {
@@ -340,7 +341,7 @@ pub struct Added {
     /// In order of their epochs.
     pub maps: Vec<Arc<OsdMap>>,
     pub txn: Transaction,
-    /// Epochs are missing between the newest map and the message's.
+    /// The message has later maps, but not the next one.
     pub gap: bool,
 }
 
@@ -357,7 +358,7 @@ fn one_map(before: &OsdMap, epoch: Epoch, m: &MOSDMap) -> Result<(OsdMap, Bytes,
             decode_map(full.clone()).map_err(|source| MapError::Decode { what: format!("osdmap.{epoch}"), source })?;
         return Ok((map, full.clone(), inc_raw));
     }
-    let raw = inc_raw.ok_or(MapError::LeftOut(epoch))?;
+    let raw = inc_raw.ok_or_else(|| MapError::Missing(format!("inc_osdmap.{epoch}")))?;
     let inc: Incremental = Decoder::new(raw.clone())
         .get()
         .map_err(|source| MapError::Decode { what: format!("inc_osdmap.{epoch}"), source })?;

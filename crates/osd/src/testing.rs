@@ -73,16 +73,19 @@ pub(crate) fn client(osd: &mut Osd, conn: u64, last_op: Option<(u64, Epoch)>) {
     }
 }
 
-pub(crate) fn client_with(osd: &mut Osd, conn: u64, caps: &str) {
-    let name = EntityName::client(conn as i64);
-    let peer = Peer {
+pub(crate) fn peer(name: EntityName, caps: &str) -> Peer {
+    Peer {
         name,
         addrs: EntityAddrVec::default(),
         features: 0,
-        global_id: conn,
+        global_id: name.num as u64,
         entity: "c".into(),
         caps: caps.to_owned(),
-    };
+    }
+}
+
+pub(crate) fn client_with(osd: &mut Osd, conn: u64, caps: &str) {
+    let peer = peer(EntityName::client(conn as i64), caps);
     let c = Conn { session: Session::new(peer).into(), via: Endpoint::Public, sent_epoch: 0, last_op: None };
     osd.conns.insert(ConnId(conn), c);
 }

@@ -246,6 +246,22 @@ fn an_empty_osd_gets_the_next_map_if_the_oldest_is_unreadable() {
     assert_eq!((full.oldest_map, full.maps.keys().next(), rest.first()), (2, Some(&2), Some(3)));
 }
 
+/// Otherwise it would ask for that map again and again.
+#[test]
+fn a_client_is_told_to_skip_an_epoch_that_is_unreadable() {
+    let mut c = Cluster::with_osds(2);
+    for name in ["osdmap.2", "inc_osdmap.2"] {
+        let map = types::HObject { oid: name.into(), pool: -1, snap: types::SNAP_HEAD, ..Default::default() };
+        c.store.make_data_unreadable(os::Coll::Meta, &map.into()).unwrap();
+    }
+    let mut c = c.restart();
+    let conn = c.client();
+    c.send(conn, subscribe(&[("osdmap", 2, 0)]));
+    let got = c.received(conn);
+    let [Body::MOSDMap(full), ..] = got.as_slice() else { panic!("{got:?}") };
+    assert_eq!((full.oldest_map, full.maps.keys().next(), full.last()), (3, Some(&3), Some(3)));
+}
+
 #[test]
 fn the_maps_since_an_osd_went_down_are_kept() {
     let mut c = Cluster::with_osds(1);
