@@ -221,7 +221,7 @@ impl Exec<'_, '_> {
             self.create_object();
         }
         let newest: Option<&SnapId> = self.snapc.snaps.first();
-        let will_clone = newest.is_some_and(|s| *s > self.snapset.seq);
+        let will_clone = newest.is_some_and(|s| *s > self.snapset.seq) && !self.was_lost();
         let whiteout = !self.snapset.clones.is_empty() || will_clone;
         if !self.obs.exists || self.obs.oi.is_whiteout() && whiteout {
             return Err(ENOENT.into());

@@ -227,7 +227,13 @@ impl Scrub {
 
     /// An object was written, and perhaps its clones.
     pub fn written(&mut self, entries: &[LogEntry], stats: &ObjectStatSum) {
-        entries.iter().for_each(|entry| self.later_writes.note(entry));
+        for entry in entries {
+            self.later_writes.note(entry);
+            // What could not be repaired was an earlier object of that name.
+            if entry.is_delete() || entry.is_update() && entry.prior_version.is_zero() {
+                self.repairs.set_unrecoverable(&entry.soid, false);
+            }
+        }
         if let Some((run, last)) = self.run.as_mut().zip(entries.last()) {
             entries.iter().for_each(|entry| run.found.objects.later_writes.note(entry));
             run.written(&last.soid, stats);
