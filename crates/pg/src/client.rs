@@ -600,8 +600,14 @@ impl Primary {
     /// object, since each write stores the whole list of watchers.
     fn remove_watches(&mut self, pg: &mut PgCopy, env: &mut Env, expired: &[Expired]) {
         for expired in expired.chunk_by(|a, b| a.soid == b.soid) {
-            if !self.change_watchers(pg, env, &expired[0].soid.head(), |op_env| ops::remove_watches(op_env, expired)) {
+            let mut is_written = false;
+            let remove = |op_env: &mut OpEnv| ops::remove_watches(op_env, expired).inspect(|_| is_written = true);
+            if !self.change_watchers(pg, env, &expired[0].soid.head(), remove) {
                 expired.iter().for_each(|watch| pg.watches.retry_expiry(env.now, watch));
+            } else if !is_written {
+                let mut sends = Vec::new();
+                expired.iter().for_each(|watch| pg.watches.forget(watch, &mut sends));
+                send_to_clients(env, sends);
             }
         }
     }

@@ -107,12 +107,10 @@ impl Exec<'_, '_> {
 /// be writable (Ceph: `handle_watch_timeout`).
 pub fn remove_watches(env: &mut OpEnv, expired: &[Expired]) -> Option<Box<WriteSet>> {
     let first = expired.first()?;
-    let mut list = Vec::new();
     let mut set = change_watchers(env, &first.soid, |watchers| {
-        let removed = expired.iter().filter(|e| watchers.remove(&e.watch).is_some());
-        list.extend(removed.map(|e| Effect::Disconnect { watch: e.watch, tell: true }));
-        !list.is_empty()
+        expired.iter().filter_map(|e| watchers.remove(&e.watch)).count() > 0
     })?;
+    let list = expired.iter().map(|e| Effect::Disconnect { watch: e.watch, tell: true }).collect();
     set.effects = Some(Box::new(Effects {
         soid: first.soid.clone(),
         conn: env.conn,

@@ -57,6 +57,7 @@ use types::{HObject, LogEntry, ObjectStatSum, OsdId, pg_state, shard_error};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::object::ObjectContext;
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 
@@ -226,11 +227,11 @@ impl Scrub {
     }
 
     /// An object was written, and perhaps its clones.
-    pub fn written(&mut self, entries: &[LogEntry], stats: &ObjectStatSum) {
+    pub fn written(&mut self, entries: &[LogEntry], contexts: &[ObjectContext], stats: &ObjectStatSum) {
         for entry in entries {
             self.later_writes.note(entry);
-            // What could not be repaired was an earlier object of that name.
-            if entry.is_delete() || entry.is_update() && entry.prior_version.is_zero() {
+            // What could not be repaired is gone then.
+            if self.repairs.is_unrecoverable(&entry.soid) && replaces_all_data(entry, contexts) {
                 self.repairs.set_unrecoverable(&entry.soid, false);
             }
         }
@@ -487,4 +488,11 @@ impl Pg {
             .with("forced", self.pg.scrub_request.is_some())
             .with("scrubber", self.dump_scrub())
     }
+}
+
+/// Whether nothing is left of the data that the object had before a write. `contexts` are those after it.
+fn replaces_all_data(entry: &LogEntry, contexts: &[ObjectContext]) -> bool {
+    let size = contexts.iter().find(|c| c.obs.oi.soid == entry.soid).map(|c| c.obs.oi.size);
+    let is_overwritten = size.is_some_and(|size| entry.clean_regions.dirty_data().contains_range(0, size.max(1)));
+    entry.is_delete() || entry.is_update() && (entry.prior_version.is_zero() || is_overwritten)
 }

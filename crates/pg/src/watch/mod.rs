@@ -313,6 +313,12 @@ impl Watches {
         self.note_deadlines(&expired.soid);
     }
 
+    /// Ends a watch that its object's info lacks, as that of a lost object does. If the info is only unreadable, the watch is
+    /// adopted again once it can be read.
+    pub(crate) fn forget(&mut self, expired: &Expired, out: &mut Vec<Send>) {
+        self.remove(&expired.soid, &expired.watch, true, out);
+    }
+
     fn take_watches(&mut self, mut has_expired: impl FnMut(&Watch) -> bool) -> Vec<Expired> {
         let mut out = Vec::new();
         for (soid, watches) in &mut self.objects {
