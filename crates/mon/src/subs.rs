@@ -129,11 +129,13 @@ impl Mon {
             // A full map needs its own message: if there are increments, too, the kernel client applies them first.
             let mut m = self.maps_between(cx, next, next);
             if m.maps.is_empty() {
-                // It cannot be read, and there is nothing to make it from.
-                self.skip_unreadable(cx, next, &mut m);
+                // It cannot be read, and there is nothing to make it from. To the peer, it has been deleted.
+                next += 1;
+                m.oldest_map = next;
+                m.maps.extend(self.full(cx, next).map(|full| (next, full)));
             }
-            next = m.last().unwrap_or(next) + 1;
             cx.send(conn, m);
+            next += 1;
         }
         // An OSD needs each epoch, and asks another monitor for one that is left out.
         let may_skip = self.sessions.get(conn).is_some_and(|session| !session.peer.name.is_osd());
