@@ -116,7 +116,8 @@ fn replaces_object(msg: &MOSDOp, access: Access) -> bool {
     !access.read && msg.ops.iter().any(|o| matches!(o.op, op::WRITEFULL | op::DELETE | op::COPY_FROM | op::COPY_FROM2))
 }
 
-/// An object's context. Fails if the object should exist but our disk has lost it, unless no member has it and it is replaced.
+/// An object's context. Fails if the object should exist but our disk has lost it, unless no member has it, it is replaced, and
+/// it has no clones. Those would be lost with the old snapset.
 pub(super) fn context_of(
     env: &mut OpEnv,
     soid: &HObject,
@@ -132,9 +133,17 @@ pub(super) fn context_of(
         Loss::None => Ok(context),
         Loss::Local if soid.is_snap() => Err(damaged("is gone, though its head's snapset has it".to_owned())),
         Loss::Local => Err(damaged("is gone, though the log knows that it was written".to_owned())),
-        Loss::Total if is_replaced() => Ok(context),
+        Loss::Total if is_replaced() && !may_have_clones(env, soid) => Ok(context),
         Loss::Total => Err(EIO.into()),
     }
+}
+
+/// Looks at the store and at what recovery has yet to fetch, since a lost head has no snapset.
+fn may_have_clones(env: &OpEnv, head: &HObject) -> bool {
+    let first = head.with_snap(0);
+    let is_clone = |soid: &HObject| soid.is_snap() && soid.is_same_family(head);
+    let Ok((stored, _)) = env.store.list(env.coll(), &first.clone().into(), 1) else { return true };
+    stored.iter().any(|oid| is_clone(&oid.hobj)) || env.availability.first_missing(&first).is_some_and(|o| is_clone(&o))
 }
 
 /// There is nothing to read. `COPY_GET` has a reply of its own for this.

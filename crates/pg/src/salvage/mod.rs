@@ -122,7 +122,7 @@ impl Primary {
         if !self.all_activated() || pg.is_premerge() {
             return Err((EBUSY, format!("pg {pgid} is not active; `spirula explain` says why")));
         }
-        let damaged = self.missing_loc.unfound().chain(self.scrub.unreadable_objects());
+        let damaged = self.missing_loc.unfound().chain(self.scrub.unreadable_objects()).chain(&self.scrub.suspects);
         let heads: BTreeSet<HObject> = damaged.map(HObject::head).collect();
         if heads.is_empty() {
             return Ok(format!(

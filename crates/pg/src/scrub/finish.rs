@@ -33,6 +33,9 @@ impl Primary {
             );
             env.cluster_log(Level::Warn, text);
         }
+        if kind.deep {
+            self.scrub.suspects.clear();
+        }
         self.scrub.undecided = std::mem::take(&mut found.objects.undecided);
         self.scrub.later_writes = std::mem::take(&mut found.objects.later_writes);
         self.scrub.damaged_heads = std::mem::take(&mut found.objects.damaged_heads);

@@ -159,6 +159,8 @@ pub(crate) struct Scrub {
     /// The heads whose snapsets are wrong on all copies, after a repair.
     bad_snapsets: BTreeSet<HObject>,
     pub repairs: Repairs,
+    /// Objects that could not be repaired and were overwritten. Their bad blocks may live on in a clone or in their omap.
+    pub suspects: BTreeSet<HObject>,
     /// For the objects that are undecided, or wait for their repair.
     later_writes: LaterWrites,
     /// The last repair that was requested is incomplete.
@@ -230,14 +232,25 @@ impl Scrub {
     pub fn written(&mut self, entries: &[LogEntry], contexts: &[ObjectContext], stats: &ObjectStatSum) {
         for entry in entries {
             self.later_writes.note(entry);
-            // What could not be repaired is gone then.
-            if self.repairs.is_unrecoverable(&entry.soid) && replaces_all_data(entry, contexts) {
-                self.repairs.set_unrecoverable(&entry.soid, false);
+            if self.repairs.is_unrecoverable(&entry.soid) {
+                self.unrecoverable_written(entry, contexts.iter().find(|c| c.obs.oi.soid == entry.soid));
             }
         }
         if let Some((run, last)) = self.run.as_mut().zip(entries.last()) {
             entries.iter().for_each(|entry| run.found.objects.later_writes.note(entry));
             run.written(&last.soid, stats);
+        }
+    }
+
+    /// An object whose data is all replaced can be repaired again. `after` is its context after the write.
+    fn unrecoverable_written(&mut self, entry: &LogEntry, after: Option<&ObjectContext>) {
+        let is_overwritten =
+            after.is_some_and(|c| entry.clean_regions.dirty_data().contains_range(0, c.obs.oi.size.max(1)));
+        if entry.is_delete() || entry.is_update() && (entry.prior_version.is_zero() || is_overwritten) {
+            self.repairs.set_unrecoverable(&entry.soid, false);
+            if after.is_some_and(|c| !c.ssc.clones.is_empty() || c.obs.oi.is_omap()) {
+                self.suspects.insert(entry.soid.clone());
+            }
         }
     }
 
@@ -488,11 +501,4 @@ impl Pg {
             .with("forced", self.pg.scrub_request.is_some())
             .with("scrubber", self.dump_scrub())
     }
-}
-
-/// Whether nothing is left of the data that the object had before a write. `contexts` are those after it.
-fn replaces_all_data(entry: &LogEntry, contexts: &[ObjectContext]) -> bool {
-    let size = contexts.iter().find(|c| c.obs.oi.soid == entry.soid).map(|c| c.obs.oi.size);
-    let is_overwritten = size.is_some_and(|size| entry.clean_regions.dirty_data().contains_range(0, size.max(1)));
-    entry.is_delete() || entry.is_update() && (entry.prior_version.is_zero() || is_overwritten)
 }
