@@ -52,7 +52,7 @@ impl Osd {
         self.request_maps_from(cx, 0);
     }
 
-    /// A message had later maps, but not the next one.
+    /// A message had later maps but not the next one, or one that cannot be used.
     fn next_map_left_out(&mut self, cx: &mut Cx, from_mon: bool) {
         self.cluster_maps.gaps += u32::from(from_mon);
         if self.cluster_maps.gaps < GAPS_MAX {
@@ -63,9 +63,9 @@ impl Osd {
             return self.request_full_map(cx);
         }
         let text = format!(
-            "the monitor does not send the map of epoch {}, which this OSD needs; trying the next monitor. If none can \
-             read it, see `spirula mon rebuild --help`",
-            self.epoch() + 1
+            "the monitor sends no usable maps after epoch {}, and this OSD needs each of them; trying the next monitor. \
+             If none has them, see `spirula mon rebuild --help`",
+            self.epoch()
         );
         cx.log(Level::Error, text);
         self.mon.leave(cx.now, cx.out);
@@ -99,10 +99,10 @@ impl Osd {
                     Level::Warn,
                     format!("cannot use the maps that were received, requesting others: {}", error_chain(&e)),
                 );
-                if !from_mon {
-                    return self.request_next_maps(cx);
-                }
-                return self.request_full_map(cx);
+                return match from_mon && self.pgs.is_empty() {
+                    true => self.request_full_map(cx),
+                    false => self.next_map_left_out(cx, from_mon),
+                };
             }
         };
         if added.gap && added.maps.is_empty() {
@@ -256,6 +256,10 @@ mod tests {
             osd.new_maps(cx, &MOSDMap { maps: [(6, newest.encode_canonical())].into(), ..message(&[]) }, true);
         }
         assert_eq!((osd.epoch(), osd.mon.conn()), (4, None));
+        // The same if the map is there, but cannot be used.
+        osd.new_maps(cx, &MOSDMap { incremental_maps: [(5, "junk".into())].into(), ..message(&[]) }, true);
+        osd.new_maps(cx, &MOSDMap { maps: [(6, newest.encode_canonical())].into(), ..message(&[]) }, true);
+        assert_eq!(osd.epoch(), 4);
         osd.new_maps(cx, &message(&[4, 5, 6]), true);
         assert_eq!(osd.epoch(), 6);
     }
