@@ -125,10 +125,15 @@ impl Mon {
     pub(crate) fn send_maps(&self, cx: &mut Cx, conn: ConnId, first: Epoch) {
         let newest = self.state.osdmap.epoch;
         let mut next = first.max(self.state.first_map);
+        // An OSD needs each epoch, and asks another monitor for one that is left out.
+        let may_skip = self.sessions.get(conn).is_some_and(|session| !session.peer.name.is_osd());
         if next == self.state.first_map && next < newest {
             // A full map needs its own message: if there are increments, too, the kernel client applies them first.
             let mut m = self.maps_between(cx, next, next);
-            if m.maps.is_empty() {
+            if m.maps.is_empty() && may_skip {
+                self.skip_unreadable(cx, next, &mut m);
+                next = m.last().unwrap_or(next);
+            } else if m.maps.is_empty() {
                 // It cannot be read, and there is nothing to make it from. To the peer, it has been deleted.
                 next += 1;
                 m.oldest_map = next;
@@ -137,8 +142,6 @@ impl Mon {
             cx.send(conn, m);
             next += 1;
         }
-        // An OSD needs each epoch, and asks another monitor for one that is left out.
-        let may_skip = self.sessions.get(conn).is_some_and(|session| !session.peer.name.is_osd());
         while next <= newest {
             let mut m = self.maps_between(cx, next, newest.min(next + MAPS_MAX - 1));
             if m.last().is_none() && may_skip {

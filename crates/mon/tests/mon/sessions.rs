@@ -239,7 +239,7 @@ fn an_empty_osd_gets_the_next_map_if_the_oldest_is_unreadable() {
     let oldest = types::HObject { oid: "osdmap.1".into(), pool: -1, snap: types::SNAP_HEAD, ..Default::default() };
     c.store.make_data_unreadable(os::Coll::Meta, &oldest.into()).unwrap();
     let mut c = c.restart();
-    let conn = c.client();
+    let conn = c.connect(types::EntityName::osd(1), "osd.1", crate::harness::addr(7004, 9));
     c.send(conn, subscribe(&[("osdmap", 1, 0)]));
     let got = c.received(conn);
     let [Body::MOSDMap(full), Body::MOSDMap(rest)] = got.as_slice() else { panic!("{got:?}") };
@@ -260,6 +260,25 @@ fn a_client_is_told_to_skip_an_epoch_that_is_unreadable() {
     let got = c.received(conn);
     let [Body::MOSDMap(full), ..] = got.as_slice() else { panic!("{got:?}") };
     assert_eq!((full.oldest_map, full.maps.keys().next(), full.last()), (3, Some(&3), Some(3)));
+}
+
+#[test]
+fn only_clients_skip_two_unreadable_maps_at_the_beginning() {
+    let mut c = Cluster::with_osds(2);
+    for name in ["osdmap.1", "inc_osdmap.1", "osdmap.2"] {
+        let map = types::HObject { oid: name.into(), pool: -1, snap: types::SNAP_HEAD, ..Default::default() };
+        _ = c.store.make_data_unreadable(os::Coll::Meta, &map.into());
+    }
+    let mut c = c.restart();
+    let conn = c.client();
+    c.send(conn, subscribe(&[("osdmap", 1, 0)]));
+    let got = c.received(conn);
+    let [Body::MOSDMap(full), ..] = got.as_slice() else { panic!("{got:?}") };
+    assert_eq!((full.oldest_map, full.maps.keys().next()), (3, Some(&3)));
+    let conn = c.connect(types::EntityName::osd(1), "osd.1", crate::harness::addr(7004, 9));
+    c.send(conn, subscribe(&[("osdmap", 1, 0)]));
+    let got = c.received(conn);
+    assert!(!got.is_empty() && got.iter().all(|m| matches!(m, Body::MOSDMap(m) if m.oldest_map <= 2)), "{got:?}");
 }
 
 #[test]
