@@ -31,6 +31,7 @@ impl Primary {
         self.trim_to = self.next_trim_to(pg, env.cfg).unwrap_or(self.trim_to);
         for entry in entries {
             pg.snap_map.note_entry(&entry);
+            self.backfill.note_entry(&entry);
             pg.append_entry(entry);
         }
         pg.log.trim(self.trim_to, env.cfg.pg_log_dups_tracked);

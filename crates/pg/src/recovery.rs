@@ -637,8 +637,12 @@ impl Primary {
         }
         self.repair_stalled(pg, env, soid);
         self.wake_salvage(env.now);
-        if soid.is_snap() && self.missing_loc.is_unfound(soid) && pg.is_awaited(soid) {
-            self.stop_awaiting_unfound_clones(pg);
+        // An unfound clone must not hold up its head, which is intact.
+        if soid.is_snap() && self.missing_loc.is_unfound(soid) {
+            self.unlock_backfilled(pg, soid);
+            if pg.is_awaited(soid) {
+                self.stop_awaiting_unfound_clones(pg);
+            }
         }
         if soid.is_snap() && pg.is_awaited(&soid.head()) {
             self.start_if_possible(pg, env, &soid.head());

@@ -24,7 +24,7 @@ use messages::{MOSDPGBackfill, MOSDPGBackfillRemove, MOSDPGScan};
 use node::Level;
 use os::ReadError;
 use sorted::SortedMap;
-use types::{EVersion, GHObject, HObject, LogEntry, ObjectStatSum, OsdId, PgShard, SnapSet, osdmap_flag};
+use types::{EVersion, GHObject, HObject, ObjectStatSum, OsdId, PgShard, SnapSet, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -33,7 +33,7 @@ use crate::primary::Primary;
 use crate::reserve::{Halt, Stage};
 
 pub(crate) use walk::{Backfill, Interval};
-use walk::{Next, Progress, Removal};
+use walk::{Next, Progress};
 
 /// A target removes the objects of a message in one step, and its clients wait meanwhile.
 const REMOVALS_MAX: usize = 8;
@@ -84,7 +84,7 @@ impl Primary {
 
     fn send_removals(&mut self, pg: &PgCopy, env: &mut Env, removals: SortedMap<OsdId, Vec<(HObject, EVersion)>>) {
         for (osd, objects) in removals {
-            self.backfill.note_removed(osd, &objects, pg.log.head);
+            self.backfill.note_removed(osd, &objects);
             pg.send_removals(env, osd, &objects);
         }
     }
@@ -220,13 +220,7 @@ impl Primary {
     /// The session with a target was lost, and with it what was on its way. (`transfer_again` resends objects that were
     /// being pushed. If the target forgets its progress, that costs only a comparison.)
     pub(crate) fn backfill_again(&mut self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
-        // The write that created an object again removes it from the target first.
-        let is_still_gone = |Removal { soid, log_head, .. }: &&Removal| {
-            let by_log = |_| pg.log.tail <= *log_head && pg.log.newest(soid).is_none_or(LogEntry::is_delete);
-            !pg.contexts.get(soid).is_some_and(|context| context.obs.exists)
-                && env.store.stat(pg.coll(), &soid.clone().into()).map_or_else(by_log, |stat| stat.is_none())
-        };
-        let removals = self.backfill.removed(osd).iter().filter(is_still_gone);
+        let removals = self.backfill.removed(osd).iter().filter(|removal| !removal.is_back);
         let objects: Vec<_> = removals.map(|removal| (removal.soid.clone(), removal.version)).collect();
         pg.send_removals(env, osd, &objects);
         if self.backfill.scanning().contains(&osd) {
@@ -268,14 +262,18 @@ impl Primary {
 
     /// An object that was pushed has arrived at every target, or was given up.
     pub(crate) fn backfill_object_done(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
-        if !self.backfill.arrived(soid) {
-            return;
+        if self.backfill.arrived(soid) {
+            self.unlock_backfilled(pg, soid);
+            self.move_last_backfill(pg, env, false);
         }
+    }
+
+    /// Lets writes to an object's head go on. That is also safe while a clone is on its way, since clones never change.
+    pub(crate) fn unlock_backfilled(&mut self, pg: &mut PgCopy, soid: &HObject) {
         let head = soid.head();
-        if pg.contexts.unlock(&head, Lock::Read) {
+        if self.backfill.take_lock(soid) && pg.contexts.unlock(&head, Lock::Read) {
             self.requeue_for_lock(pg, &head);
         }
-        self.move_last_backfill(pg, env, false);
     }
 
     /// Applies what a client's write changes in the statistics (Ceph: `apply_op_stats`, `apply_stats`).

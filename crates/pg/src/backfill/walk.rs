@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sorted::{SortedMap, SortedSet};
-use types::{EVersion, HObject, ObjectStatSum, OsdId, PgInfo};
+use types::{EVersion, HObject, LogEntry, ObjectStatSum, OsdId, PgInfo};
 
 use crate::injected_bugs::{self, Bug};
 use crate::log::PgLog;
@@ -111,8 +111,8 @@ pub(super) struct Removal {
     pub soid: HObject,
     /// The version that the target had.
     pub version: EVersion,
-    /// The primary's newest write at that time.
-    pub log_head: EVersion,
+    /// A write has created it again since. That removes it from the target first.
+    pub is_back: bool,
 }
 
 #[derive(Debug, Default)]
@@ -126,6 +126,8 @@ pub(crate) struct Backfill {
     /// Targets that are listing their objects.
     scanning: SortedSet<OsdId>,
     in_flight: BTreeSet<HObject>,
+    /// Those of them that hold a read lock on their head: all but clones that were unfound.
+    locking: BTreeSet<HObject>,
     /// What moves on with `last_backfill`, and how the sums of the targets grow then.
     passed: BTreeMap<HObject, ObjectStatSum>,
     /// Told that they have everything, and not yet answered.
@@ -268,6 +270,7 @@ impl Backfill {
     pub(super) fn send(&mut self, soid: &HObject) {
         self.awaited = None;
         self.in_flight.insert(soid.clone());
+        self.locking.insert(soid.clone());
         self.last_started = soid.clone();
     }
 
@@ -313,6 +316,11 @@ impl Backfill {
         self.in_flight.remove(soid)
     }
 
+    /// Whether an object on its way still held the lock on its head, which the caller releases.
+    pub(super) fn take_lock(&mut self, soid: &HObject) -> bool {
+        self.locking.remove(soid)
+    }
+
     /// A target is told that it has everything, and has to answer.
     pub(super) fn finish(&mut self, osd: OsdId) {
         self.finishing.insert(osd);
@@ -332,9 +340,16 @@ impl Backfill {
     }
 
     /// A target is told to remove objects.
-    pub(super) fn note_removed(&mut self, osd: OsdId, objects: &[(HObject, EVersion)], log_head: EVersion) {
-        let removals = objects.iter().cloned().map(|(soid, version)| Removal { soid, version, log_head });
+    pub(super) fn note_removed(&mut self, osd: OsdId, objects: &[(HObject, EVersion)]) {
+        let removals = objects.iter().cloned().map(|(soid, version)| Removal { soid, version, is_back: false });
         self.removed.entry(osd).or_default().extend(removals);
+    }
+
+    /// A write is logged. Neither the log nor the store could tell later: one may be trimmed, and the other unreadable.
+    pub fn note_entry(&mut self, entry: &LogEntry) {
+        for removal in self.removed.values_mut().flatten().filter(|r| r.soid == entry.soid && !entry.is_error()) {
+            removal.is_back = !entry.is_delete();
+        }
     }
 
     /// What a target may not have heard that it should remove.
@@ -497,7 +512,7 @@ mod tests {
         assert!(listed(&mut b, first.clone()));
         b.skip_done(&infos);
         let Next::Remove(soid, _) = b.next(&infos) else { panic!("the target has an object that we lack") };
-        b.note_removed(TARGET, &[(soid.clone(), EVersion::new(1, 1))], EVersion::new(2, 2));
+        b.note_removed(TARGET, &[(soid.clone(), EVersion::new(1, 1))]);
         assert_eq!(b.next(&infos), Next::Ask);
         assert!(!listed(&mut b, first));
         assert!(b.may_still_have(TARGET, &soid));
