@@ -118,7 +118,23 @@ impl Subsets {
         let ranges: usize = self.clones.values().map(IntervalSet::num_intervals).sum();
         let bytes: u64 = self.clones.values().map(IntervalSet::size).sum();
         let are_large = limit > 0 && bytes >= ranges as u64 * LARGE_RANGE;
-        if ranges <= limit || are_large { self } else { Self { data: whole(size), clones: BTreeMap::new() } }
+        match (ranges <= limit, are_large) {
+            (true, _) => self,
+            (false, true) => self.in_whole_blocks(size),
+            (false, false) => Self { data: whole(size), clones: BTreeMap::new() },
+        }
+    }
+
+    /// Sends the blocks that are shared only in part. The receiver would write each of them up to five times in one transaction,
+    /// which nobody has reserved space for.
+    fn in_whole_blocks(self, size: u64) -> Self {
+        let mut out = Self { data: whole(size), clones: BTreeMap::new() };
+        for (member, ranges) in self.clones {
+            let shared = whole_blocks(&ranges, size);
+            out.data.subtract(&shared);
+            out.clones.extend((!shared.is_empty()).then_some((member, shared)));
+        }
+        out
     }
 }
 
@@ -209,6 +225,17 @@ mod tests {
         set.clone_overlap.insert(6, overlap.into());
         assert_eq!(head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 10).data, written);
         assert_eq!(head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 0).data, whole(size));
+    }
+
+    #[test]
+    fn of_many_ranges_only_whole_blocks_are_copied() {
+        let (size, mut set) = (4 << 20, family());
+        let mut overlap = whole(size);
+        overlap.subtract(&(0..200).map(|n| (n * 12_288 + 1024, 512)).collect());
+        set.clone_overlap.insert(6, overlap.into());
+        let got = head_subsets(&set, &soid(SNAP_HEAD), size, |_| true, 10);
+        assert_eq!(got.data, (0..200).map(|n| (n * 12_288, BLOCK)).collect());
+        assert_eq!(got.clones[&soid(6)].size(), size - 200 * BLOCK);
     }
 
     #[test]
