@@ -191,6 +191,8 @@ pub struct MemStore {
     is_unlistable: bool,
     /// See [`MemStore::make_lookups_fail`].
     lookups_fail: bool,
+    /// See [`MemStore::make_key_lookups_fail`].
+    key_lookups_fail: bool,
     /// In bytes; `None`: as if on a disk of 10 GiB.
     size: Option<u64>,
 }
@@ -285,6 +287,11 @@ impl MemStore {
     /// Makes it fail to return the size or the attributes of any object, even one that does not exist, or ends that.
     pub fn make_lookups_fail(&mut self, yes: bool) {
         self.lookups_fail = yes;
+    }
+
+    /// Makes it fail to return single omap keys, while ranges of them can be read; or ends that.
+    pub fn make_key_lookups_fail(&mut self, yes: bool) {
+        self.key_lookups_fail = yes;
     }
 
     fn look_up(&self, coll: Coll, oid: &GHObject) -> Result<Option<&Object>, ReadError> {
@@ -578,6 +585,9 @@ impl ObjectRead for MemStore {
         oid: &GHObject,
         keys: &[ByteStr],
     ) -> Result<SortedMap<ByteStr, Bytes>, ReadError> {
+        if self.key_lookups_fail {
+            return Err(ReadError::Io { coll, oid: oid.clone().into(), off: 0, why: "unreadable key".to_owned() });
+        }
         let Some(o) = self.omap_of(coll, oid)? else { return Ok(SortedMap::new()) };
         Ok(keys.iter().filter_map(|k| Some((k.clone(), o.omap.get(k)?.clone()))).collect())
     }

@@ -152,13 +152,14 @@ impl SnapMap {
         }
         let (mut set, mut remove, mut result) = (SortedMap::new(), Vec::new(), Ok(()));
         for (clone, snaps) in &self.pending {
-            let before = self.current(store, clone).unwrap_or_else(|e| {
-                result = Err(e);
-                Snaps::new()
-            });
-            if before == *snaps {
-                continue;
-            }
+            let before = match self.current(store, clone) {
+                Ok(before) if before == *snaps => continue,
+                Ok(before) => before,
+                Err(e) => {
+                    result = Err(e);
+                    Snaps::new()
+                }
+            };
             remove.extend(before.difference(snaps).map(|s| mapping_key(*s, clone)));
             set.extend(snaps.difference(&before).map(|s| (mapping_key(*s, clone), framed(&(*s, clone.clone())))));
             if snaps.is_empty() {
@@ -209,6 +210,12 @@ impl SnapMap {
         let keys = vec![mapping_key(snap, clone), snaps_key(clone)];
         txn.push(TxOp::OmapRm { coll: Coll::Meta, oid: mapper(), keys });
     }
+}
+
+/// Makes sure that a search for this snapshot no longer finds the clone, even if [`SnapMap::prepare`] cannot read the index.
+/// Otherwise it would be trimmed again and again.
+pub(crate) fn unlist(clone: &HObject, snap: SnapId, txn: &mut Transaction) {
+    txn.push(TxOp::OmapRm { coll: Coll::Meta, oid: mapper(), keys: vec![mapping_key(snap, clone)] });
 }
 
 /// What [`SnapMap::current`] reads.

@@ -35,7 +35,7 @@ use crate::persist;
 use crate::pg::Pg;
 use crate::prefetch::Prefetch;
 use crate::primary::Primary;
-use crate::snap_map::CloneSearch;
+use crate::snap_map::{self, CloneSearch};
 
 /// The pause after a round on a hard disk under client load, as a multiple of the round's duration, and its limit.
 const PAUSE_FACTOR: u32 = 4;
@@ -445,6 +445,7 @@ impl Primary {
         let (op, snap) = (ClientOp::own(&clone.head()), self.trim.snap);
         let ws = pg.with_op_env(Some(self), env, &op, |op_env| ops::trim_clone(op_env, clone, snap))?;
         let op = ClientOp { lock: Lock::Write, ..op };
+        snap_map::unlist(clone, snap, &mut pg.txn);
         Ok(self.submit_write(pg, env, Some(op), OsdReqId::default(), *ws))
     }
 

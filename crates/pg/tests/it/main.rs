@@ -430,6 +430,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         // The objects on a disk cannot be listed.
         ["lookups_fail", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_lookups_fail(*on == "on"),
+        ["key_lookups_fail", osd, on] => {
+            c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_key_lookups_fail(*on == "on");
+        }
         ["unlistable", osd, on] => c.hosts.get_mut(&num(osd)).expect("an OSD").live.make_unlistable(*on == "on"),
         // Removes an object, or one of its clones, from a disk.
         ["vanish", osd, name] => c.vanish(num(osd), name, None),
