@@ -303,7 +303,10 @@ impl Store {
     /// instead of the format. So a full disk is no reason to keep the store closed.
     fn check_upgraded(&self, upgraded: std::io::Result<()>) {
         if let Err(error) = upgraded {
-            tracing::warn!("{}: its superblock could not be updated: {error}", self.reader.shared.disk);
+            tracing::warn!(
+                "{}: its superblock could not be updated, so nothing is compressed until the next start: {error}",
+                self.reader.shared.disk
+            );
             self.reader.shared.packer.forbid();
         }
     }

@@ -1,5 +1,6 @@
 //! Compressed extents in a transaction.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use bytes::Bytes;
 
 use super::data::OldBlock;
 use super::{Result, Stage};
+use crate::alloc::Run;
 use crate::device::read_repeatedly;
 use crate::extent::Extent;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
@@ -31,17 +33,26 @@ impl Stage<'_> {
         let mut at = off;
         // Which part of `packed.data` the last piece has.
         let mut last = 0..0;
-        for part in &packed.extents {
-            let (start, stop) = (part.first * BLOCK, (part.first + u64::from(part.extent.blocks)) * BLOCK);
-            // The data behind the write in its last block must stay.
-            if stop > end && before > end && !self.block(onode, end / BLOCK)?.is_hole() {
-                continue;
-            }
+        let bounds = |part: &PackedExtent| (part.first * BLOCK, (part.first + u64::from(part.extent.blocks)) * BLOCK);
+        let mut parts = &packed.extents[..];
+        // The data behind the write in its last block must stay.
+        if let [others @ .., part] = parts
+            && bounds(part).1 > end
+            && before > end
+            && !self.block(onode, end / BLOCK)?.is_hole()
+        {
+            parts = others;
+        }
+        // All at once, or each extent would take the first small gaps that it finds.
+        let mut free = VecDeque::from(self.alloc(parts.iter().map(|part| part.extent.stored_blocks()).sum())?);
+        for part in parts {
+            let (start, stop) = bounds(part);
             if at < start {
                 self.write_plain(onode, at, &data.slice((at - off) as usize..(start - off) as usize), pieces)?;
                 last = 0..0;
             }
-            self.store_extent(onode, part, &packed.data, &mut last, pieces)?;
+            let runs = take_blocks(&mut free, part.extent.stored_blocks());
+            self.store_extent(onode, (part, runs), &packed.data, &mut last, pieces)?;
             at = stop.min(end);
         }
         Ok(at)
@@ -50,12 +61,11 @@ impl Stage<'_> {
     fn store_extent(
         &mut self,
         onode: &mut Onode,
-        part: &PackedExtent,
+        (part, runs): (&PackedExtent, Vec<Run>),
         data: &Bytes,
         last: &mut Range<usize>,
         pieces: &mut Vec<Piece>,
     ) -> Result<()> {
-        let runs = self.alloc(part.extent.stored_blocks())?;
         let mut from = part.at;
         for &(phys, blocks) in &runs {
             let to = from + (blocks * BLOCK) as usize;
@@ -157,4 +167,18 @@ impl Stage<'_> {
         self.route(pieces);
         Ok(())
     }
+}
+
+/// Takes the first `n` blocks of these runs.
+fn take_blocks(runs: &mut VecDeque<Run>, mut n: u64) -> Vec<Run> {
+    let mut taken = Vec::new();
+    while n > 0 {
+        let (start, blocks) = runs.pop_front().expect("blocks were allocated for each extent");
+        if blocks > n {
+            runs.push_front((start + n, blocks - n));
+        }
+        taken.push((start, blocks.min(n)));
+        n -= blocks.min(n);
+    }
+    taken
 }

@@ -445,3 +445,21 @@ fn a_scrub_reads_the_disk_even_if_the_extent_was_decompressed_just_before() {
     assert!(read().unwrap() == data.slice(100..200));
     assert!(store.reader().read_from_disk(pg(0), &object(0), 100, 100).is_err());
 }
+
+#[test]
+fn a_large_compressed_write_skips_small_gaps() {
+    let (disk, store) = new_store();
+    let noise = |n| {
+        let mut rng = Rng(n + 1);
+        (0..BLOCK).map(|_| rng.next() as u8).collect::<Bytes>()
+    };
+    change(&store, (1..=1000).map(|n| write(n, 0, &noise(n))).collect());
+    change(&store, (1..=1000).step_by(2).map(remove).collect());
+    store.close().unwrap();
+    let (store, data) = (compressing(&disk), text(1, 2 * MIB));
+    let before = disk.ops();
+    change(&store, vec![write(0, 0, &data)]);
+    assert!(disk.ops() - before < 10, "{} writes and syncs", disk.ops() - before);
+    assert!(read(&store, 0) == data && space(&store).compressed.original == 2 * MIB);
+    assert_sound(&disk, store);
+}
