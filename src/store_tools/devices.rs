@@ -3,9 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use cli::args::StoreArg;
 use cli::dir::{ClusterDir, Daemon};
 use store::{Contents, DevicePaths, Role, Store};
 use types::Uuid;
+
+use super::{Mode, open, store_dir};
 
 /// Creates an OSD's store.
 pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
@@ -52,6 +55,20 @@ fn mkfs_for(cluster: &ClusterDir, osd: &Path, id: i32, devices: &DevicePaths) ->
     let fsid = conf.get("global", "fsid").context("ceph.conf has no fsid")?;
     let meta = [("daemon".to_owned(), Daemon::Osd(id).to_string()), ("fsid".to_owned(), fsid.to_owned())].into();
     Ok(Store::mkfs_on(devices, osd, uuid, meta)?)
+}
+
+/// Discards all free space.
+pub fn trim(at: &StoreArg) -> Result<i32> {
+    let dir = store_dir(&at.dir)?;
+    if !store::is_linked(&dir) {
+        bail!("{} is not on raw devices: its OSD returns free space to the file system by itself", dir.display());
+    }
+    let (store, ()) = open(at, Mode::Change, |_| Ok(()))?;
+    match store.trim().with_context(|| format!("cannot trim the store in {}", dir.display()))? {
+        Some(bytes) => cli::say!("{}: {bytes} bytes trimmed", dir.display()),
+        None => bail!("{}: its device does not support discard", dir.display()),
+    }
+    Ok(0)
 }
 
 pub fn grow(dir: &Path) -> Result<i32> {

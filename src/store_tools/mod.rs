@@ -31,6 +31,7 @@ pub fn run(command: &StoreCommand) -> Result<i32> {
             devices::mkfs(dir, &DevicePaths { block: block.clone(), wal: wal.clone(), db: db.clone() })
         }
         StoreCommand::Grow(store) => devices::grow(&store_dir(&store.dir)?),
+        StoreCommand::Trim(store) => devices::trim(store),
         StoreCommand::Wipe { device, yes } => devices::wipe(device, *yes),
         StoreCommand::List { store, pgid: None } => objects::list_pgs(&open_what_is_left(store, true)?),
         StoreCommand::List { store, pgid: Some(pgid) } => objects::list(&open_what_is_left(store, true)?, pgid),

@@ -128,6 +128,20 @@ def an_osd_moves_to_a_whole_disk_that_grows_and_gets_free_space_back(t):
         c.stop('osd.0')
         assert disks.taken('block') < taken - 15 * MIB, (taken, disks.taken('block'))
 
+        # An OSD that is killed forgets what it had yet to discard.
+        c.start('osd.0')
+        c.pool('p', pgs=4)
+        for n in range(40):
+            c.put('o%d' % n, b'%d' % n * 300000)
+        one_line(c.store('trim', '--dir', c.osd(0), rc=1), 'must be stopped')
+        for n in range(20, 40):
+            c.rados('-p', 'p', 'rm', 'o%d' % n)
+        c.kill('osd.0')
+        taken = disks.taken('block')
+        assert 'bytes trimmed' in c.store('trim', '--dir', c.osd(0)).text
+        assert disks.taken('block') < taken - 5 * MIB, (taken, disks.taken('block'))
+        assert 'no problems found' in c.store('fsck', '--dir', c.osd(0)).text
+
 
 @test
 def a_device_with_a_file_system_is_refused_until_it_is_wiped(t):

@@ -267,6 +267,8 @@ pub enum StoreCommand {
     },
     /// Let a store on raw devices use all of their space after they became larger; each start of the OSD does so, too
     Grow(StoreArg),
+    /// Tell an SSD or a thinly provisioned volume about all free space of a store on raw devices, as `fstrim` does
+    Trim(StoreArg),
     /// Destroy what a device holds, so that `mkfs` accepts it; without --yes, only print what that is
     Wipe {
         device: PathBuf,

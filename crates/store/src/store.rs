@@ -601,13 +601,28 @@ impl Store {
     /// # Errors
     /// The store has failed; transactions reported as committed are durable nevertheless.
     pub fn close(mut self) -> Result<(), StoreFailed> {
-        self.join();
-        self.committer.step().map_err(StoreFailed)?;
-        self.committer.flush().map_err(StoreFailed)?;
-        // What is not discarded now may stay so for long, but nobody should wait for it.
+        self.flush_all()?;
+        // What is not discarded now stays so until it is used again or trimmed, but nobody should wait for it.
         let give_up = Instant::now() + DISCARDS_AT_CLOSE;
         self.reader.shared.discard_all(&|| Instant::now() > give_up);
         Ok(())
+    }
+
+    /// Closes the store, and tells its main device about all free space, also what an earlier run had no time for. Returns how
+    /// many bytes that is; `None` if the store is in files, or the device cannot discard.
+    ///
+    /// # Errors
+    /// The store or the device has failed.
+    pub fn trim(mut self) -> Result<Option<u64>, StoreFailed> {
+        self.flush_all()?;
+        let Layout::Raw(segments) = &self.reader.shared.devices.layout else { return Ok(None) };
+        segments.trim().map_err(|e| StoreFailed(format!("discarding free space: {e}")))
+    }
+
+    fn flush_all(&mut self) -> Result<(), StoreFailed> {
+        self.join();
+        self.committer.step().map_err(StoreFailed)?;
+        self.committer.flush().map_err(StoreFailed)
     }
 
     fn join(&mut self) {

@@ -7,6 +7,7 @@
 //! discarded, and they are taken from the allocator meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -122,6 +123,24 @@ impl Discards {
         }
         true
     }
+}
+
+/// Discards all free space, and returns how many bytes; `None` if the device cannot. Nothing else may use the store meanwhile.
+pub fn free_space(device: &dyn BlockDevice, free: &SharedAllocator) -> io::Result<Option<u64>> {
+    const PART: u64 = (1 << 30) / BLOCK;
+    let (blocks, mut bytes) = (free.lock().blocks(), 0);
+    for start in (0..blocks).step_by(PART as usize) {
+        let runs = free.take_free(start..blocks.min(start + PART), RUN_MIN);
+        runs.iter().for_each(|run| free.give_back(run.clone()));
+        for run in runs {
+            let len = (run.end - run.start) * BLOCK;
+            if !device.discard(run.start * BLOCK, len)? {
+                return Ok(None);
+            }
+            bytes += len;
+        }
+    }
+    Ok(Some(bytes))
 }
 
 /// Discards a whole device before a store is created on it, as file systems do.

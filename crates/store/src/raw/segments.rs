@@ -22,7 +22,7 @@ use crate::aligned::AlignedBuf;
 use crate::alloc::Allocator;
 use crate::device::BlockDevice;
 use crate::onode::BLOCK;
-use crate::raw::discard::Discards;
+use crate::raw::discard::{self, Discards};
 use crate::raw::label::{KvSpace, Label, PLACES, Piece, Role};
 use crate::raw::{label, space::SharedAllocator};
 
@@ -188,6 +188,11 @@ impl Segments {
         if let Some(discards) = self.discards.get() {
             discards.age();
         }
+    }
+
+    /// See [`discard::free_space`].
+    pub fn trim(&self) -> io::Result<Option<u64>> {
+        self.space(Role::Block).map_or(Ok(None), |space| discard::free_space(&*self.block, &space))
     }
 
     /// Discards one large range of free space; `false` if there is none.

@@ -430,6 +430,26 @@ fn discarded_space_is_never_needed_again() {
 }
 
 #[test]
+fn a_trim_after_a_crash_discards_all_free_space_and_nothing_else() {
+    for place in Place::RAW {
+        let (disk, mut rng, mut model) = (place.disk(), Rng(6), MemStore::new());
+        let store = open(&disk).unwrap();
+        apply_both(&store, &mut model, 0, &first_txn());
+        for i in 1..300 {
+            apply_both(&store, &mut model, i, &txn(&mut rng));
+            store.commit_step().unwrap();
+        }
+        let disk = disk.crash(CrashLoss::All, &mut |_| 0);
+        let store = open(&disk).unwrap();
+        let (available, before) = (store.statfs().available, disk.discarded());
+        let trimmed = store.trim().unwrap().unwrap();
+        assert!(trimmed > available / 2 && disk.discarded() - before == trimmed, "{place:?}: {trimmed} of {available}");
+        assert_eq!(contents(&open(&disk).unwrap()).unwrap(), contents(&model).unwrap());
+        assert_eq!(findings(&disk), []);
+    }
+}
+
+#[test]
 fn a_flipped_bit_anywhere_on_a_raw_device_never_changes_what_is_read() {
     let (disk, mut rng, mut model) = (Place::Raw.disk(), Rng(7), MemStore::new());
     let store = open(&disk).unwrap();
