@@ -22,11 +22,6 @@ impl Primary {
         if let Some(e) = entries.last() {
             self.note_backfill_sums(&e.soid, stats);
         }
-        if entries.iter().any(|e| e.prior_version.is_zero() && self.scrub.repairs.is_unrecoverable(&e.soid)) {
-            // The lost object is still counted, and its size is unknown. A scrub counts again.
-            pg.info.stats.stats_invalid = true;
-            pg.dirty.info = true;
-        }
         self.scrub.written(&entries, &contexts, stats);
         self.trim_to = self.next_trim_to(pg, env.cfg).unwrap_or(self.trim_to);
         for entry in entries {

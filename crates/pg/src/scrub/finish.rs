@@ -15,7 +15,13 @@ impl Primary {
         let Some(Run { kind, mut found, .. }) = self.scrub.take_run(pg, env) else { return };
         let (pgid, mode) = (pg.id.pgid, kind.mode());
         let is_consistent = found.objects.count == 0 && found.bad_snapsets.is_empty();
+        // Any other difference shows that more has been lost.
+        let surplus = pg.info.stats.stats.sum.num_objects - found.sum.num_objects;
+        pg.info.stats.stats_invalid |= surplus > 0 && surplus == self.scrub.replaced_losses;
         let stats = pg.check_stats(env, kind, &found.sum, is_consistent);
+        if pg.info.stats.stats.sum.num_objects == found.sum.num_objects {
+            self.scrub.replaced_losses = 0;
+        }
         found.shallow += u32::from(stats == StatsCheck::Wrong);
         if found.objects.count > 0 {
             let text = format!("{pgid} {mode} {} missing, {} inconsistent objects", found.missing, found.inconsistent);

@@ -161,6 +161,8 @@ pub(crate) struct Scrub {
     pub repairs: Repairs,
     /// Objects that could not be repaired and were overwritten. Their bad blocks may live on in a clone or in their omap.
     pub suspects: BTreeSet<HObject>,
+    /// How many objects that were lost on all copies have been replaced or removed. The statistics still count them.
+    replaced_losses: i64,
     /// For the objects that are undecided, or wait for their repair.
     later_writes: LaterWrites,
     /// The last repair that was requested is incomplete.
@@ -248,6 +250,7 @@ impl Scrub {
             after.is_some_and(|c| entry.clean_regions.dirty_data().contains_range(0, c.obs.oi.size.max(1)));
         if entry.is_delete() || entry.is_update() && (entry.prior_version.is_zero() || is_overwritten) {
             self.repairs.set_unrecoverable(&entry.soid, false);
+            self.replaced_losses += i64::from(entry.prior_version.is_zero());
             if after.is_some_and(|c| !c.ssc.clones.is_empty() || c.obs.oi.is_omap()) {
                 self.suspects.insert(entry.soid.clone());
             }

@@ -213,8 +213,8 @@ fn scheduled_scrub(pg: &PgCopy, env: &Env) -> Option<Kind> {
     let (h, now, cfg) = (&pg.info.history, env.now.wall, &env.cfg.scrub);
     let intervals = Intervals::of(pg, cfg);
     let age = |stamp: UTime| f64::from(now.sec) - f64::from(stamp.sec);
-    // Statistics that are only estimates are a reason to scrub now.
-    let needs_stats = pg.info.stats.stats_invalid;
+    // Statistics that are only estimates are a reason to scrub now, unless errors would keep that from correcting them.
+    let needs_stats = pg.info.stats.stats_invalid && pg.info.stats.stats.sum.num_scrub_errors == 0;
     if age(h.last_scrub_stamp) < wait_secs(pg, cfg) && !needs_stats {
         return None;
     }
