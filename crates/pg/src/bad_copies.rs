@@ -4,6 +4,8 @@
 //! A bad copy counts as missing until it is replaced. So clients wait for it as for any recovery, and nobody reads it.
 //! (Ceph: `PG::repair_object`, `PrimaryLogPG::rep_repair_primary_object`)
 
+use std::time::Duration;
+
 use denc::ByteStr;
 use os::{Coll, ObjectRead, ReadError};
 use types::{EVersion, GHObject, HObject, MissingItem, OsdId, SnapSet, crc32c, object_flag};
@@ -14,6 +16,9 @@ use crate::object::{SS_ATTR, read_object_info};
 use crate::primary::Primary;
 use crate::replicated::Reuse;
 use crate::scrub::add_to_omap_digest;
+
+/// See [`Primary::forget_absent_objects`].
+const LOOK_UP_AGAIN: Duration = Duration::from_secs(10);
 
 /// The bad copies of an object, and the good ones that replace them. If the object was deleted, there are no good ones,
 /// and the bad ones are removed.
@@ -138,11 +143,43 @@ impl Primary {
     }
 
     pub(crate) fn mark_own_copy_missing(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject, version: EVersion) {
+        let is_unknown = version.is_zero() && soid.is_head() && !pg.missing.contains(soid);
+        if is_unknown && env.store.stat(pg.coll(), &soid.clone().into()).is_err() {
+            pg.may_not_exist.insert(soid.clone());
+            self.recovery.look_up_at.get_or_insert(env.now.mono + LOOK_UP_AGAIN);
+        }
         pg.missing.add(soid, version, pg.version_before(env.store, soid, version), false);
         pg.dirty.info = true;
         let item = pg.missing.get(soid).cloned().expect("just added");
         self.missing_loc.need(soid, item);
         self.missing_loc.remove_location(soid, pg.whoami);
+    }
+
+    /// A lookup that fails makes an object missing in an unknown version, even one that has never existed. No copy would ever
+    /// be found of that, so it is looked up again until our disk answers.
+    pub(crate) fn forget_absent_objects(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        for soid in std::mem::take(&mut pg.may_not_exist) {
+            if !pg.missing.get(&soid).is_some_and(|item| item.need.is_zero()) {
+                continue;
+            }
+            let is_given_up = self.missing_loc.is_unfound(&soid)
+                && !self.recovery.is_recovering(&soid)
+                && !self.scrub.repairs.is_repairing(&soid)
+                && self.replicas_lacking(pg, &soid).is_empty();
+            match env.store.stat(pg.coll(), &soid.clone().into()) {
+                Ok(Some(_)) => (),
+                Ok(None) if is_given_up => {
+                    let (bad, version) = (vec![pg.whoami], EVersion::ZERO);
+                    self.keep_copies(pg, env, &BadCopies { soid, bad, good: Vec::new(), version, is_delete: false });
+                    self.resume(pg, env);
+                    pg.stat_changed(env);
+                }
+                _ => {
+                    pg.may_not_exist.insert(soid);
+                    self.recovery.look_up_at = Some(env.now.mono + LOOK_UP_AGAIN);
+                }
+            }
+        }
     }
 
     /// Our copy should have replaced others, but cannot be read either. Fetches it from another member first; false if

@@ -304,9 +304,7 @@ impl Pg {
         }
         pg.waiting.retain(|op| op.conn != conn);
         // Some may have waited only behind a rollback of that client's.
-        let mut clones: Vec<HObject> = pg.waiting.for_object.keys().filter(|soid| !soid.is_head()).cloned().collect();
-        clones.sort();
-        clones.iter().for_each(|soid| pg.requeue_for_object(soid));
+        pg.requeue_for_clones(|_| true);
         self.run_ready(env);
         self.pg.watches.conn_reset(env.now, conn);
         self.finish(env);
@@ -506,9 +504,8 @@ impl Primary {
         self.unlock(pg, &mut op);
         op.prefetched.clear();
         let hold_back = env.cfg.backoff_on_degraded || env.cfg.backoff_on_unfound && self.missing_loc.is_unfound(&soid);
-        // Clients look up blocked ops by the head of the object, whichever clone an op needs: a backoff for a clone
-        // would never be lifted.
-        if hold_back && soid.is_head() && op.knows_backoff() {
+        // After a backoff, clients send only the ops for that head again: not those that need one of its clones, nor listings.
+        if hold_back && soid == op.head() && op.knows_backoff() {
             pg.back_off_object(env, &op, soid.clone());
             return self.recover_soon(pg, env, &soid);
         }
@@ -899,6 +896,14 @@ impl PgCopy {
 
     pub(crate) fn release_scrub_waiters(&mut self) {
         self.waiting.ready.append(&mut self.waiting.for_scrub);
+    }
+
+    /// Tries all ops again that wait for a clone together with such a one.
+    pub(crate) fn requeue_for_clones(&mut self, with: impl Fn(&ClientOp) -> bool) {
+        let awaited = self.waiting.for_object.iter().filter(|(soid, ops)| !soid.is_head() && ops.iter().any(&with));
+        let mut clones: Vec<HObject> = awaited.map(|(soid, _)| soid.clone()).collect();
+        clones.sort();
+        clones.iter().for_each(|soid| self.requeue_for_object(soid));
     }
 
     pub(crate) fn requeue_for_object(&mut self, soid: &HObject) {

@@ -160,6 +160,8 @@ impl Primary {
                 self.active_map_activated(pg, env);
                 let map = pg.map.clone();
                 self.interrupt_copies(pg, env, |op| map.is_blocklisted_any(&op.session.peer.addrs));
+                // The writes of a lock's next owner would wait behind a rollback of the former one.
+                pg.requeue_for_clones(|op| map.is_blocklisted_any(&op.session.peer.addrs));
                 self.drop_shut_out_watches(pg, env);
             }
             Phase::Reset | Phase::WaitActingChange => (),

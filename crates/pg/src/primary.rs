@@ -189,12 +189,19 @@ impl Primary {
         self.watches_due(pg, env);
         self.resend_due(pg, env);
         self.recovery_due(pg, env);
+        if self.recovery.look_up_at.take_if(|at| *at <= env.now.mono).is_some() {
+            self.forget_absent_objects(pg, env);
+        }
     }
 
     pub fn next_wakeup(&self) -> Option<Duration> {
         [self.trim.next_wakeup(), self.scrub.next_wakeup(), self.resend.at, self.recovery_wakeup()]
             .into_iter()
-            .chain([self.recovery.awaited.next_wakeup(), self.salvage.as_ref().map(|s| s.wake_at)])
+            .chain([
+                self.recovery.awaited.next_wakeup(),
+                self.salvage.as_ref().map(|s| s.wake_at),
+                self.recovery.look_up_at,
+            ])
             .flatten()
             .min()
     }
@@ -220,6 +227,7 @@ impl Primary {
         self.peers.purged.retain(|o| map.is_up(*o));
         self.missing_loc.remove_source(|o| !map.is_up(o));
         self.stop_awaiting_unfound_clones(pg);
+        self.unlock_unfound_clones(pg);
         for (soid, ..) in self.recovery.pulls().filter(|(_, from, _)| !map.is_up(*from)) {
             pg.drop_temp_object(soid);
         }

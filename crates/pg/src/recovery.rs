@@ -7,6 +7,7 @@
 //! [`Recovery`] keeps what is being done for each object; the primary carries it out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use messages::{MOSDPGRecoveryDelete, MOSDPGRecoveryDeleteReply};
 use node::Token;
@@ -70,6 +71,8 @@ pub(crate) struct Recovery {
     pub queued: bool,
     /// The cluster log says that objects are lost.
     pub unfound_told: bool,
+    /// When [`PgCopy::may_not_exist`] are looked up again.
+    pub look_up_at: Option<Duration>,
 }
 
 impl Recovery {
@@ -639,7 +642,7 @@ impl Primary {
         self.wake_salvage(env.now);
         // An unfound clone must not hold up its head, which is intact.
         if soid.is_snap() && self.missing_loc.is_unfound(soid) {
-            self.unlock_backfilled(pg, soid);
+            self.unlock_unfound_clones(pg);
             if pg.is_awaited(soid) {
                 self.stop_awaiting_unfound_clones(pg);
             }

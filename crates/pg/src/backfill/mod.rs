@@ -268,8 +268,16 @@ impl Primary {
         }
     }
 
-    /// Lets writes to an object's head go on. That is also safe while a clone is on its way, since clones never change.
-    pub(crate) fn unlock_backfilled(&mut self, pg: &mut PgCopy, soid: &HObject) {
+    /// Lets writes go on to the heads of unfound clones. That is safe even if these are found and sent later, since clones never
+    /// change.
+    pub(crate) fn unlock_unfound_clones(&mut self, pg: &mut PgCopy) {
+        let unfound = self.backfill.in_flight().filter(|soid| soid.is_snap() && self.missing_loc.is_unfound(soid));
+        for clone in unfound.cloned().collect::<Vec<_>>() {
+            self.unlock_backfilled(pg, &clone);
+        }
+    }
+
+    fn unlock_backfilled(&mut self, pg: &mut PgCopy, soid: &HObject) {
         let head = soid.head();
         if self.backfill.take_lock(soid) && pg.contexts.unlock(&head, Lock::Read) {
             self.requeue_for_lock(pg, &head);

@@ -580,6 +580,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["other_client"] => c.change_client(),
         ["call", name, class, method] => return op(c, primary, name, vec![types::OsdOp::call(class, method, b"")]),
         ["ls"] => return op(c, primary, "", cluster::list()),
+        ["ls", "filtered"] => return op(c, primary, "", cluster::filtered_list()),
         ["names"] => return Some(c.names()),
         ["clog"] => return Some(std::mem::take(&mut c.log).join("; ")),
         // Only the lines with this word.

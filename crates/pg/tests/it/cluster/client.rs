@@ -298,6 +298,14 @@ pub fn list() -> Vec<OsdOp> {
     vec![OsdOp::new(op::PGNLS, OpArgs::Pgls { count: 1, start_epoch: 0 }, start)]
 }
 
+/// Lists the objects whose attribute `k` is `v`.
+pub fn filtered_list() -> Vec<OsdOp> {
+    let mut e = denc::Encoder::new(0);
+    ["pg", "filter", "plain", "_k", "v"].into_iter().for_each(|part| e.put(&part.to_owned()));
+    e.put(&HObject::min());
+    vec![OsdOp::new(op::PGNLS_FILTER, OpArgs::Pgls { count: 10, start_epoch: 0 }, e.finish())]
+}
+
 pub fn remove() -> Vec<OsdOp> {
     vec![OsdOp { op: op::DELETE, ..OsdOp::default() }]
 }

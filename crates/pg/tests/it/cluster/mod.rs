@@ -26,7 +26,8 @@ use types::{EntityAddr, EntityAddrVec, Epoch, GHObject, OsdId, PgId, PgPool, SNA
 
 use client::COPY_TID;
 pub use client::{
-    append, copy_from, get, list, put, remove, roll_back, set_keys, set_xattr, swap, take, watch, write_at,
+    append, copy_from, filtered_list, get, list, put, remove, roll_back, set_keys, set_xattr, swap, take, watch,
+    write_at,
 };
 
 pub const POOL: i64 = 1;
