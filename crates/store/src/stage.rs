@@ -127,6 +127,15 @@ pub struct Stage<'a> {
     is_for_osd: bool,
     /// The current operation writes a few whole blocks that need not stay in the page cache.
     is_small_uncached: bool,
+    effort: Effort,
+}
+
+/// Whether a transaction may take space for work that can be left undone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    Full,
+    /// It did not fit otherwise.
+    Least,
 }
 
 impl<'a> Stage<'a> {
@@ -138,6 +147,7 @@ impl<'a> Stage<'a> {
         changes: &'a mut Changes,
         txn: &'a Transaction,
         packed: &PackedWrites,
+        effort: Effort,
     ) -> Result<Staged> {
         let mut stage = Self {
             shared,
@@ -157,6 +167,7 @@ impl<'a> Stage<'a> {
             unpacked: None,
             is_for_osd: false,
             is_small_uncached: false,
+            effort,
         };
         let mut ops = txn.ops.iter().enumerate();
         let applied = ops.try_for_each(|(i, op)| stage.apply(op, packed.get(&i))).and_then(|()| stage.write_rows());

@@ -28,7 +28,7 @@ use crate::reader::Reader;
 use crate::record::{Meta, Record};
 use crate::recover::{Claimed, check_blocks, find_blocks, open_existing, read_colls, recover_with};
 use crate::scratch;
-use crate::stage::{Changes, Stage, SubmitError};
+use crate::stage::{Changes, Effort, Stage, SubmitError};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
 use crate::superblock::{self, Superblock, SuperblockError};
 use crate::tree;
@@ -492,7 +492,7 @@ impl Store {
         if (shared.is_checkpoint_urgent() || shared.is_most_space_quarantined()) && !is_stuck() {
             reclaim(is_stuck)?;
         }
-        match self.try_submit(token, txn, &packed) {
+        match self.try_submit(token, txn, &packed, Effort::Full) {
             Err(SubmitError::NoSpace { .. }) => {
                 // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
                 let state = shared.read_state();
@@ -502,13 +502,19 @@ impl Store {
                 if may_gain {
                     reclaim(&|| false)?;
                 }
-                self.try_submit(token, txn, &packed)
+                self.try_submit(token, txn, &packed, Effort::Least)
             }
             other => other,
         }
     }
 
-    fn try_submit(&self, token: u64, txn: &Transaction, packed: &PackedWrites) -> Result<(), SubmitError> {
+    fn try_submit(
+        &self,
+        token: u64,
+        txn: &Transaction,
+        packed: &PackedWrites,
+        effort: Effort,
+    ) -> Result<(), SubmitError> {
         let shared = &self.reader.shared;
         if let Some(why) = shared.failed.get() {
             return Err(SubmitError::Failed(why.clone()));
@@ -516,7 +522,7 @@ impl Store {
         // Taken out, so that nothing of a transaction remains even after a panic.
         let spare = || self.spare_changes.lock().unwrap_or_else(|p| p.into_inner());
         let mut changes = spare().take().unwrap_or_default();
-        let applied = self.apply(token, txn, packed, &mut changes);
+        let applied = self.apply(token, txn, packed, effort, &mut changes);
         changes.overlay.clear();
         *spare() = applied.is_ok().then_some(changes);
         applied
@@ -527,12 +533,13 @@ impl Store {
         token: u64,
         txn: &Transaction,
         packed: &PackedWrites,
+        effort: Effort,
         changes: &mut Changes,
     ) -> Result<(), SubmitError> {
         let shared = &self.reader.shared;
         let mut state = shared.write_state();
         let state = &mut *state;
-        let mut staged = Stage::run(shared, state, changes, txn, packed)?;
+        let mut staged = Stage::run(shared, state, changes, txn, packed, effort)?;
         let meta = changes.encode(state.next_id);
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::data::OldBlock;
-use super::{Result, Stage};
+use super::{Effort, Result, Stage};
 use crate::alloc::Run;
 use crate::device::read_repeatedly;
 use crate::extent::Extent;
@@ -136,6 +136,9 @@ impl Stage<'_> {
     /// An extent that a clone has too stays in use, so this waits until the rest takes half as much. It then copies less than
     /// was overwritten. Never doing it would leave almost whole extents unused once the clones are gone.
     pub(super) fn unpack_rests(&mut self, onode: &mut Onode) -> Result<()> {
+        if self.effort == Effort::Least {
+            self.torn.clear();
+        }
         for (number, extent) in std::mem::take(&mut self.torn) {
             let chunk = if onode.chunked { &self.chunk_of(onode, number)?.0 } else { &onode.inline };
             let place = |(i, block): (usize, &Block)| match block {

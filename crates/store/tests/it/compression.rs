@@ -384,6 +384,20 @@ fn cutting_shared_extents_does_not_use_up_the_reserve() {
 }
 
 #[test]
+fn cutting_extents_leaves_the_space_that_the_rest_of_its_transaction_needs() {
+    let disk = SimDisk::raw(128 * MIB, 8 * MIB, &[]);
+    let store = compressing(&disk);
+    store.submit(0, &first_txn()).unwrap();
+    change(&store, vec![write(0, 0, &text(1, 32 * MIB))]);
+    let cut = |extent: u64| TxOp::Zero { coll: pg(0), oid: object(0), off: extent * 16 * BLOCK, len: 8 * BLOCK };
+    let rest = Bytes::from(vec![1; (store.statfs().available - 2 * MIB) as usize]);
+    let plain = TxOp::Write { coll: Coll::Meta, oid: object(1), off: 0, data: rest, fadvise: 0 };
+    store.set_compression(Default::default());
+    change(&store, (0..512).map(cut).chain([plain]).collect());
+    assert!(read(&store, 0)[..8 * BLOCK as usize].iter().all(|byte| *byte == 0));
+}
+
+#[test]
 fn cutting_shared_extents_takes_nothing_of_a_full_file_system() {
     let (disk, file_system) = SimDisk::within(48 * MIB);
     let store = compressing(&disk);
