@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use denc::ByteStr;
 use messages::PushOp;
 use os::{Coll, ObjectRead, Transaction, TxOp};
@@ -162,9 +163,11 @@ fn omap_sum(
     row_bytes: impl Fn(&[u8], &[u8]) -> usize,
 ) -> u64 {
     const PAGE: usize = 256;
-    let (mut after, mut sum) = (from.to_vec(), 0);
+    let space = |(key, value): (&ByteStr, &Bytes)| row_space(row_bytes(key.as_bytes(), value));
+    let first = store.omap_values(coll, oid, &[from.into()]).ok().filter(|_| to.is_none_or(|to| from < to));
+    let (mut after, mut sum) = (from.to_vec(), first.unwrap_or_default().iter().map(space).sum());
     while let Ok((rows, has_more)) = store.omap_between(coll, oid, Some(&after), to, PAGE) {
-        sum += rows.iter().map(|(key, value)| row_space(row_bytes(key.as_bytes(), value))).sum::<u64>();
+        sum += rows.iter().map(|(key, value)| space((key, value))).sum::<u64>();
         match rows.last() {
             Some((last, _)) if has_more => after = last.as_bytes().to_vec(),
             _ => break,
@@ -192,6 +195,18 @@ mod tests {
         let remove = |last| TxOp::OmapRmRange { coll, oid: oid.clone(), first: row(0).0, last: row(last).0 };
         assert_eq!([300, 600, 2000].map(remove).map(megabytes), [0, 1, 2]);
         assert_eq!(space_for_push(&PushOp { omap_entries: keys, ..Default::default() }) / 1_000_000, 4);
+    }
+
+    #[test]
+    fn the_first_key_of_an_omap_or_a_range_counts_too() {
+        let (coll, oid, mut store) = (Coll::Meta, GHObject::from(HObject::default()), os::MemStore::new());
+        let (key, value) = ("k".repeat(1_000_000), bytes::Bytes::from(vec![0; 2_000_000]));
+        let keys = [("".into(), value), (key.as_str().into(), "".into())].into();
+        let ops = vec![TxOp::MkColl { coll, bits: 0 }, TxOp::OmapSet { coll, oid: oid.clone(), keys }];
+        store.apply(&Transaction { ops }).expect("it applies");
+        let megabytes = |op| space_needed(&store, coll, &Transaction { ops: vec![op] }) / 1_000_000;
+        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 6);
+        assert_eq!(megabytes(TxOp::OmapRmRange { coll, oid, first: key.into(), last: "l".into() }), 2);
     }
 
     #[test]

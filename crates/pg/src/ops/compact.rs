@@ -1,13 +1,12 @@
 //! Shortens the transaction of an op vector without changing its result.
 //!
 //! Some operations take time in proportion to the object, however short they are: a rollback copies the omap, the removal
-//! of a range goes through its keys, and each change of an attribute moves the others. Thousands of them in one request
+//! of a range goes through its keys or blocks, and each change of an attribute moves the others. Thousands of them in one request
 //! would stop every member of the PG for minutes, or take all of its memory.
 
 use std::collections::BTreeMap;
 
-use denc::ByteStr;
-use os::{Coll, TxOp};
+use os::{BLOCK, Coll, TxOp};
 use sorted::SortedMap;
 use types::GHObject;
 
@@ -23,6 +22,9 @@ pub(super) fn compact(ops: &mut Vec<TxOp>, coll: Coll, oid: &GHObject) {
     }
     if ops.iter().filter(|op| matches!(op, TxOp::OmapRmRange { .. })).count() > 1 {
         separate_ranges(ops);
+    }
+    if ops.iter().filter(|op| matches!(op, TxOp::Zero { .. })).count() > 1 {
+        separate_zeros(ops);
     }
 }
 
@@ -51,7 +53,7 @@ fn merge_attrs(ops: &mut Vec<TxOp>, first: usize, coll: Coll, oid: &GHObject) {
 
 /// Leaves out of each removed range of omap keys what a later one removes anyway.
 fn separate_ranges(ops: &mut Vec<TxOp>) {
-    let (mut later, mut reversed) = (KeyRanges::default(), Vec::with_capacity(ops.len()));
+    let (mut later, mut reversed) = (Ranges::default(), Vec::with_capacity(ops.len()));
     for op in ops.drain(..).rev() {
         match op {
             TxOp::OmapRmRange { coll, oid, first, last } => {
@@ -64,13 +66,31 @@ fn separate_ranges(ops: &mut Vec<TxOp>) {
     ops.extend(reversed.into_iter().rev());
 }
 
-/// Ranges of keys that do not overlap: the first key of each by its end, which is not a part of it.
-#[derive(Default)]
-struct KeyRanges(BTreeMap<ByteStr, ByteStr>);
+/// Leaves out of each zeroed range the whole blocks that a later one zeroes anyway. No block is split, since an unreadable
+/// one would stay so.
+fn separate_zeros(ops: &mut Vec<TxOp>) {
+    let (mut later, mut reversed) = (Ranges::default(), Vec::with_capacity(ops.len()));
+    for op in ops.drain(..).rev() {
+        match op {
+            TxOp::Zero { coll, oid, off, len } if len >= 2 * BLOCK => {
+                let (first, end) = (off.next_multiple_of(BLOCK), (off + len) / BLOCK * BLOCK);
+                let parts = later.insert(first, end).into_iter().chain([(off, first), (end, off + len)]);
+                let zero = |(off, end)| TxOp::Zero { coll, oid: oid.clone(), off, len: end - off };
+                reversed.extend(parts.filter(|(off, end)| off < end).map(zero));
+            }
+            other => reversed.push(other),
+        }
+    }
+    ops.extend(reversed.into_iter().rev());
+}
 
-impl KeyRanges {
+/// Ranges that do not overlap: the beginning of each by its end, which is not a part of it.
+#[derive(Default)]
+struct Ranges<T>(BTreeMap<T, T>);
+
+impl<T: Ord + Clone> Ranges<T> {
     /// Adds a range; returns those parts of it that are new.
-    fn insert(&mut self, mut first: ByteStr, mut end: ByteStr) -> Vec<(ByteStr, ByteStr)> {
+    fn insert(&mut self, mut first: T, mut end: T) -> Vec<(T, T)> {
         let (mut new, mut at) = (Vec::new(), first.clone());
         if first >= end {
             return new;
@@ -97,6 +117,7 @@ impl KeyRanges {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use denc::ByteStr;
     use os::{MemStore, ObjectRead, Transaction};
     use types::HObject;
 
@@ -109,7 +130,7 @@ mod tests {
     }
 
     fn random_op(random: &mut impl FnMut(u64) -> u64) -> TxOp {
-        let (coll, oid, kind) = (COLL, object("head"), random(20));
+        let (coll, oid, kind) = (COLL, object("head"), random(26));
         let value = Bytes::from(random(1000).to_string());
         let mut key = || ByteStr::from(random(10).to_string());
         match kind {
@@ -119,7 +140,10 @@ mod tests {
             3..6 => TxOp::SetAttrs { coll, oid, attrs: [(key(), value)].into() },
             6..8 => TxOp::RmAttr { coll, oid, name: key() },
             8..14 => TxOp::OmapSet { coll, oid, keys: [(key(), value)].into() },
-            _ => TxOp::OmapRmRange { coll, oid, first: key(), last: key() },
+            14..20 => TxOp::OmapRmRange { coll, oid, first: key(), last: key() },
+            20 => TxOp::Truncate { coll, oid, size: random(20) * 1024 },
+            21 => TxOp::Write { coll, oid, off: random(20) * 1024, data: vec![1; 5000].into(), fadvise: 0 },
+            _ => TxOp::Zero { coll, oid, off: random(10) * 1024, len: random(16) * 1024 },
         }
     }
 
@@ -131,12 +155,13 @@ mod tests {
             let pairs: SortedMap<_, _> = (0..10).map(|n| (n.to_string().into(), Bytes::from(name))).collect();
             all.push(TxOp::SetAttrs { coll, oid: object(name), attrs: pairs.clone() });
             all.push(TxOp::OmapSet { coll, oid: object(name), keys: pairs });
+            all.push(TxOp::Write { coll, oid: object(name), off: 0, data: name.repeat(4000).into(), fadvise: 0 });
         }
         all.extend(ops.iter().cloned().chain([TxOp::Touch { coll, oid: head.clone() }]));
         let mut store = MemStore::new();
         store.apply(&Transaction { ops: all }).unwrap();
         let omap = store.omap_range(coll, &head, None, 100).unwrap();
-        (store.read(coll, &head, 0, 100).unwrap(), store.attrs(coll, &head).unwrap(), omap)
+        (store.read(coll, &head, 0, 1 << 20).unwrap(), store.attrs(coll, &head).unwrap(), omap)
     }
 
     #[test]
@@ -157,5 +182,14 @@ mod tests {
                 assert!(compacted.iter().filter(has_key).count() <= 1, "{compacted:?}");
             }
         }
+    }
+
+    #[test]
+    fn no_whole_block_is_zeroed_twice() {
+        let zero = |n| TxOp::Zero { coll: COLL, oid: object("head"), off: n, len: 128 << 20 };
+        let mut ops: Vec<TxOp> = (0..10_000).map(zero).collect();
+        compact(&mut ops, COLL, &object("head"));
+        let bytes: u64 = ops.iter().map(|op| if let TxOp::Zero { len, .. } = op { *len } else { 0 }).sum();
+        assert!((128 << 20..256 << 20).contains(&bytes), "{bytes}");
     }
 }
