@@ -324,6 +324,19 @@ mod tests {
         osd.create_pg_for_peer(cx, absent(), &MOSDPGNotify2 { spgid: absent(), notify }.into());
     }
 
+    /// Without a history, it would go active empty.
+    #[test]
+    fn the_answer_of_an_osd_without_a_pg_does_not_create_it() {
+        let (mut osd, store) = osd_without_its_pg();
+        let map = osd.maps.as_ref().unwrap().current().clone();
+        let (cx, info) = (&Cx { now: at(2), store: &store, out: &mut Vec::new() }, PgInfo::new(absent()));
+        let notify = PgNotify { query_epoch: 2, epoch_sent: 2, info: info.clone(), ..PgNotify::default() };
+        let log = messages::MOSDPGLog { epoch: 2, query_epoch: 2, info, ..Default::default() };
+        for answer in [MOSDPGNotify2 { spgid: absent(), notify }.into(), log.into()] {
+            assert!(matches!(pg::stray_message(&mut osd.env(cx, &map), 1, &answer), Stray::Ignore));
+        }
+    }
+
     #[test]
     fn a_scrub_that_is_ordered_with_a_later_map_waits_for_it() {
         let (mut osd, store) = osd_without_its_pg();

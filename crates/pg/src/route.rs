@@ -60,9 +60,12 @@ pub enum Stray {
 /// Decides on a peer's message for a PG that is not here (Ceph: OSD::handle_pg_query_nopg, and
 /// `PGPeeringEvent::create_info`). `env.map` must be at the epoch that [`route`] names or later.
 pub fn stray_message(env: &mut Env, _from: OsdId, msg: &Message) -> Stray {
+    // A PG that is made from [`nothing_here`] would know of no earlier interval, and go active without its objects.
+    let may_create =
+        |pgid, info: &PgInfo| env.map.pg_exists(pgid) && (!info.dne() || info.history.same_interval_since > 0);
     match &msg.body {
-        Body::MOSDPGNotify2(m) if env.map.pg_exists(m.spgid.pgid) => Stray::Create,
-        Body::MOSDPGLog(m) if env.map.pg_exists(m.spgid().pgid) => Stray::Create,
+        Body::MOSDPGNotify2(m) if may_create(m.spgid.pgid, &m.notify.info) => Stray::Create,
+        Body::MOSDPGLog(m) if may_create(m.spgid().pgid, &m.info) => Stray::Create,
         Body::MOSDPGQuery2(m) => Stray::Reply(Box::new(nothing_here(env, m.spgid, &m.query))),
         _ => Stray::Ignore,
     }
