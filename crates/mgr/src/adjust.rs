@@ -119,7 +119,7 @@ fn step_pg_num(pgs: &PgMap, map: &OsdMap, id: PoolId, p: &PgPool, left: &mut Lim
         }
         ready &= pgs.pgs.get(&pg).is_some_and(|s| s.state & ACTIVE_CLEAN == ACTIVE_CLEAN && is_up_to_date(map, pg, s));
     }
-    let acting = |pg| pgs.pgs.get(&pg).map(|s| &s.acting);
+    let acting = |pg| pgs.pgs.get(&pg).map(|s| (&s.acting, s.acting_primary));
     if !ready || acting(source) != acting(target) {
         return is_merging;
     }

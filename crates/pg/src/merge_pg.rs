@@ -12,7 +12,7 @@
 
 use os::{Coll, ObjectRead, ReadError, TxOp};
 use types::pool::PgMergeMeta;
-use types::{EVersion, GHObject, HObject, IntervalSet, PgInfo, PgPool, SpgId, osdmap_flag};
+use types::{EVersion, GHObject, HObject, IntervalSet, PgId, PgInfo, PgPool, SpgId, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, MergeReady, PgOutput};
@@ -104,7 +104,11 @@ impl PgCopy {
                 last_epoch_started: h.last_epoch_started,
                 last_epoch_clean: h.last_epoch_clean,
             };
-            env.out.push(PgOutput::Merge { role, ready: Some(ready) });
+            // Only an OSD that leads both can report them. They differ after `osd primary-temp`.
+            let source = PgId { seed: self.pool.pg_num - 1, ..self.id.pgid };
+            let mut both = [source].into_iter().chain(source.parent());
+            let leads_both = both.all(|pgid| self.map.pg_to_up_acting(pgid).acting_primary == self.whoami);
+            env.out.push(PgOutput::Merge { role, ready: leads_both.then_some(ready) });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use sim::{Cluster, Plan};
 
 fn cluster(seed: u64, pg_num: u32) -> Cluster {
@@ -32,6 +33,30 @@ fn a_pool_that_is_merged_under_load_keeps_everything() {
     c.wait_pg_num();
     c.run(3);
     c.settle();
+}
+
+#[test]
+fn a_merge_is_called_off_if_its_pgs_get_different_primaries() {
+    let mut c = cluster(32, 8);
+    let ask = |c: &mut Cluster, command| serde_json::from_slice::<Value>(&c.command(&command).data).unwrap();
+    let dump = |c: &mut Cluster| ask(c, json!({"prefix": "osd dump", "format": "json"}));
+    let pool = |c: &mut Cluster, field: &str| dump(c)["pools"][0][field].clone();
+    let second = ask(&mut c, json!({"prefix": "pg map", "pgid": "1.3", "format": "json"}))["acting"][1].clone();
+    c.set_pg_num(7);
+    while pool(&mut c, "pg_num_pending") == 8 {
+        // Disks that mostly hang keep the merge from ending at once.
+        c.world.run_for(Duration::from_millis(201));
+        c.osds.clone().into_iter().for_each(|host| c.world.hang_disk(host, Duration::from_millis(400)));
+        c.world.run_for(Duration::from_millis(200));
+    }
+    assert_eq!(pool(&mut c, "pg_num"), 8);
+    c.command(&json!({"prefix": "osd primary-temp", "pgid": "1.3", "id": second}));
+    c.run(20);
+    assert_eq!(pool(&mut c, "pg_num_pending"), 8);
+    let epoch = dump(&mut c)["epoch"].clone();
+    c.run(20);
+    assert_eq!(dump(&mut c)["epoch"], epoch, "the merge is tried again and again");
+    c.more_writes(100);
 }
 
 /// Kills and restarts one OSD after the other.
