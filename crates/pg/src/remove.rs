@@ -12,7 +12,7 @@ use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals};
 
 use crate::accesses;
 use crate::copy::{OnCommit, PgCopy};
-use crate::env::Env;
+use crate::env::{Env, PgOutput};
 use crate::persist::{clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
 use crate::prefetch::Prefetch;
@@ -35,6 +35,8 @@ pub(crate) struct Deleting {
     not_before: Option<Duration>,
     /// How many objects were deleted since the last pause. A batch that was cut short needs none.
     since_pause: usize,
+    /// The last listing has failed.
+    is_stuck: bool,
     prefetch: Prefetch,
 }
 
@@ -65,7 +67,8 @@ impl Pg {
         mark_deleting(pg.id, &mut pg.txn);
         let colls = vec![Coll::Temp(pg.id), pg.coll()];
         let (next, prefetch) = (GHObject::min(), Prefetch::default());
-        self.role = Role::Deleting(Deleting { colls, next, not_before: None, since_pause: 0, prefetch });
+        self.role =
+            Role::Deleting(Deleting { colls, next, not_before: None, since_pause: 0, is_stuck: false, prefetch });
         self.pg.entered(env, self.state_name());
     }
 
@@ -165,9 +168,16 @@ impl Deleting {
                 // Until all is gone, the copy must not count as removed.
                 self.not_before = Some(env.now.mono + RETRY);
                 let text = format!("{} cannot be deleted: {e}", pg.id.pgid);
+                let mapping = pg.map.pg_to_up_acting(pg.id.pgid);
+                let is_awaited = mapping.up.contains(&pg.whoami) || mapping.acting.contains(&pg.whoami);
+                if std::mem::replace(&mut self.is_stuck, true) && is_awaited {
+                    let why = format!("{text}; the PG belongs here again, and can only peer without this OSD");
+                    env.out.push(PgOutput::DiskFails { why });
+                }
                 return env.cluster_log(node::Level::Error, text);
             }
         };
+        self.is_stuck = false;
         let attrs = objects.iter().flat_map(|oid| accesses::of_change(coll, oid.clone(), AccessKind::Attrs));
         if self.prefetch.postpones(env, attrs) {
             return;

@@ -106,6 +106,23 @@ fn a_deletion_makes_no_more_pauses_when_the_pg_returns() {
     assert_eq!(c.state(), format!("active+clean up [{from}]"));
 }
 
+/// Otherwise the PG would wait for this OSD for ever.
+#[test]
+fn an_osd_leaves_if_a_pg_returns_whose_old_copy_it_cannot_delete() {
+    let (mut c, from) = deleting_slowly();
+    let leaves_within_minutes = |c: &mut Cluster| {
+        for _ in 0..3 {
+            c.tick(Duration::from_secs(60));
+            c.settle();
+        }
+        c.log.iter().any(|line| line.contains("leaves"))
+    };
+    c.hosts.get_mut(&from).unwrap().live.make_unlistable(true);
+    assert!(!leaves_within_minutes(&mut c));
+    c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, vec![from])));
+    assert!(leaves_within_minutes(&mut c));
+}
+
 #[test]
 fn a_crash_leaves_the_parent_as_it_was_or_both_as_they_are() {
     let mut c = cluster();
