@@ -408,7 +408,6 @@ impl Primary {
 
     pub(crate) fn active_map_activated(&mut self, pg: &mut PgCopy, env: &mut Env) {
         self.resume_readable_repairs(pg, env);
-        self.forget_absent_objects(pg, env);
         self.discover_missing(pg, env);
         let unfound = self.missing_loc.num_unfound();
         if unfound > 0 && self.unfound_are_lost(pg) && !self.recovery.unfound_told {

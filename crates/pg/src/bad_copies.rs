@@ -145,7 +145,7 @@ impl Primary {
     pub(crate) fn mark_own_copy_missing(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject, version: EVersion) {
         let is_unknown = version.is_zero() && soid.is_head() && !pg.missing.contains(soid);
         if is_unknown && env.store.stat(pg.coll(), &soid.clone().into()).is_err() {
-            pg.may_not_exist.insert(soid.clone());
+            self.recovery.may_not_exist.insert(soid.clone());
             self.recovery.look_up_at.get_or_insert(env.now.mono + LOOK_UP_AGAIN);
         }
         pg.missing.add(soid, version, pg.version_before(env.store, soid, version), false);
@@ -156,9 +156,10 @@ impl Primary {
     }
 
     /// A lookup that fails makes an object missing in an unknown version, even one that has never existed. No copy would ever
-    /// be found of that, so it is looked up again until our disk answers.
+    /// be found of that, so it is looked up again until our disk answers. That ends with the interval: in the next one, the
+    /// object may be unfound because a member has gone down before it was asked.
     pub(crate) fn forget_absent_objects(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        for soid in std::mem::take(&mut pg.may_not_exist) {
+        for soid in std::mem::take(&mut self.recovery.may_not_exist) {
             if !pg.missing.get(&soid).is_some_and(|item| item.need.is_zero()) {
                 continue;
             }
@@ -175,7 +176,7 @@ impl Primary {
                     pg.stat_changed(env);
                 }
                 _ => {
-                    pg.may_not_exist.insert(soid);
+                    self.recovery.may_not_exist.insert(soid);
                     self.recovery.look_up_at = Some(env.now.mono + LOOK_UP_AGAIN);
                 }
             }

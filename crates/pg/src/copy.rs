@@ -2,7 +2,7 @@
 //!
 //! Invariant: `info.last_update` is the log's head, `info.log_tail` its tail.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use messages::Message;
@@ -107,8 +107,6 @@ pub(crate) struct PgCopy {
     pub pieces: PieceReads,
     /// Objects that are being put together in the temp collection.
     pub temp_objects: BTreeMap<HObject, TempObject>,
-    /// Heads that count as missing only because they could not be looked up.
-    pub may_not_exist: BTreeSet<HObject>,
 
     // What a primary keeps over intervals.
     /// The next scrub, as soon as the PG is clean.
@@ -158,7 +156,6 @@ impl PgCopy {
             recently_purged: types::IntervalSet::new(),
             pieces: PieceReads::default(),
             temp_objects: BTreeMap::new(),
-            may_not_exist: BTreeSet::new(),
             scrub_request: None,
             cut_off: SortedMap::new(),
             forced: Forced::default(),

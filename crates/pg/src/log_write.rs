@@ -22,7 +22,7 @@ impl Primary {
         if let Some(e) = entries.last() {
             self.note_backfill_sums(&e.soid, stats);
         }
-        self.scrub.written(&entries, &contexts, stats);
+        self.scrub.written(&pg.log, &entries, &contexts, stats);
         self.trim_to = self.next_trim_to(pg, env.cfg).unwrap_or(self.trim_to);
         for entry in entries {
             pg.snap_map.note_entry(&entry);

@@ -71,7 +71,9 @@ pub(crate) struct Recovery {
     pub queued: bool,
     /// The cluster log says that objects are lost.
     pub unfound_told: bool,
-    /// When [`PgCopy::may_not_exist`] are looked up again.
+    /// Heads that have become missing in this interval only because they could not be looked up, …
+    pub may_not_exist: BTreeSet<HObject>,
+    /// … and when that is tried again.
     pub look_up_at: Option<Duration>,
 }
 

@@ -57,6 +57,7 @@ use types::{HObject, LogEntry, ObjectStatSum, OsdId, pg_state, shard_error};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::log::PgLog;
 use crate::object::ObjectContext;
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
@@ -230,11 +231,13 @@ impl Scrub {
         self.undecided.iter().filter(is_unreadable).map(|f| &f.soid).chain(self.repairs.unrecoverable())
     }
 
-    /// An object was written, and perhaps its clones.
-    pub fn written(&mut self, entries: &[LogEntry], contexts: &[ObjectContext], stats: &ObjectStatSum) {
+    /// An object was written, and perhaps its clones. The log does not have the entries yet.
+    pub fn written(&mut self, log: &PgLog, entries: &[LogEntry], contexts: &[ObjectContext], stats: &ObjectStatSum) {
         for entry in entries {
             self.later_writes.note(entry);
             if self.repairs.is_unrecoverable(&entry.soid) {
+                let is_new = entry.prior_version.is_zero() && !entry.is_error();
+                self.replaced_losses += i64::from(is_new && log.newest(&entry.soid).is_some_and(LogEntry::is_update));
                 self.unrecoverable_written(entry, contexts.iter().find(|c| c.obs.oi.soid == entry.soid));
             }
         }
@@ -250,7 +253,6 @@ impl Scrub {
             after.is_some_and(|c| entry.clean_regions.dirty_data().contains_range(0, c.obs.oi.size.max(1)));
         if entry.is_delete() || entry.is_update() && (entry.prior_version.is_zero() || is_overwritten) {
             self.repairs.set_unrecoverable(&entry.soid, false);
-            self.replaced_losses += i64::from(entry.prior_version.is_zero());
             if after.is_some_and(|c| !c.ssc.clones.is_empty() || c.obs.oi.is_omap()) {
                 self.suspects.insert(entry.soid.clone());
             }

@@ -17,10 +17,10 @@ use types::UTime;
 use types::dump::Dump;
 use types::errno::EPERM;
 
-use super::Kind;
 use super::config::ScrubConfig;
 use super::pace::Urgency;
 use super::run::{Run, is_disabled};
+use super::{Kind, Scrub};
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::pg::Pg;
@@ -126,7 +126,7 @@ impl Primary {
         self.scrub.next_check = Some(env.now.mono + CHECK_INTERVAL);
         let Some(kind) = pg.scrub_request else {
             if self.can_scrub(pg)
-                && let Some(kind) = scheduled_scrub(pg, env)
+                && let Some(kind) = scheduled_scrub(pg, env, &self.scrub)
             {
                 self.reserve_scrub(pg, env, kind);
             }
@@ -209,12 +209,13 @@ pub(super) fn due(pg: &PgCopy, cfg: &ScrubConfig) -> [UTime; 2] {
 }
 
 /// The scheduled scrub that is due, if any.
-fn scheduled_scrub(pg: &PgCopy, env: &Env) -> Option<Kind> {
+fn scheduled_scrub(pg: &PgCopy, env: &Env, scrub: &Scrub) -> Option<Kind> {
     let (h, now, cfg) = (&pg.info.history, env.now.wall, &env.cfg.scrub);
     let intervals = Intervals::of(pg, cfg);
     let age = |stamp: UTime| f64::from(now.sec) - f64::from(stamp.sec);
     // Statistics that are only estimates are a reason to scrub now, unless errors would keep that from correcting them.
-    let needs_stats = pg.info.stats.stats_invalid && pg.info.stats.stats.sum.num_scrub_errors == 0;
+    let are_estimates = pg.info.stats.stats_invalid || scrub.replaced_losses > 0;
+    let needs_stats = are_estimates && pg.info.stats.stats.sum.num_scrub_errors == 0;
     if age(h.last_scrub_stamp) < wait_secs(pg, cfg) && !needs_stats {
         return None;
     }
