@@ -193,10 +193,12 @@ impl PgCopy {
         self.note_mapping(epoch);
     }
 
-    /// Records who may have served since `last`, if maps were skipped and a new interval has begun.
+    /// Records who may have served since `last`, if maps were skipped. Even with the same mapping as before, there may have been
+    /// intervals in between.
     pub(crate) fn note_skipped_maps(&mut self, last: &OsdMap) {
-        if last.epoch + 1 < self.map.epoch && self.info.history.same_interval_since == self.map.epoch {
+        if last.epoch + 1 < self.map.epoch {
             note_skipped_maps(&mut self.past, &self.ua, &self.map);
+            self.dirty.big = true;
         }
     }
 
