@@ -168,8 +168,14 @@ impl Mon {
         if m.paxos.version < u64::from(p.last_force_op_resend_preluminous) {
             return;
         }
+        // If one of them has moved since, its former OSDs may be deleting it, and would delete the other one with it.
+        let osds = |pgid| {
+            let at = self.state.osdmap.pg_to_up_acting(pgid);
+            (at.up, at.acting)
+        };
+        let is_ready = m.ready && m.pgid.parent().is_some_and(|target| osds(target) == osds(m.pgid));
         let p = self.map().pool_mut(id).expect("it was just there");
-        if m.ready {
+        if is_ready {
             p.pg_num -= 1;
             p.last_pg_merge_meta = pool::PgMergeMeta {
                 source_pgid: m.pgid,
@@ -183,7 +189,7 @@ impl Mon {
             p.pg_num_pending = p.pg_num;
         }
         p.last_force_op_resend_prenautilus = epoch;
-        if m.ready {
+        if is_ready {
             self.forget_merged(m.pgid);
         }
     }

@@ -440,6 +440,16 @@ fn a_late_report_about_an_earlier_attempt_does_not_merge_pgs() {
     }
 }
 
+/// Its OSDs may be deleting the target by now, and would delete the source with it.
+#[test]
+fn a_late_report_does_not_merge_pgs_of_which_one_has_moved() {
+    let (mut c, conn, since) = merging();
+    let pg_temp = [(PgId::new(1, 3), vec![2])].into();
+    c.send(conn, MOSDPGTemp { map_epoch: since as u32, pg_temp, forced: true, ..MOSDPGTemp::default() });
+    c.send(conn, ready_to_merge(since));
+    assert_eq!(dump(&mut c)["pools"][0]["pg_num"], 8);
+}
+
 #[test]
 fn no_temporary_mapping_is_left_of_a_merged_pg() {
     let (mut c, conn, since) = merging();
