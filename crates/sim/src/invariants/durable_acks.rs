@@ -1,6 +1,8 @@
 //! A write is only acknowledged when it is durable: by a replica when it is durable there, by the primary when it is
 //! durable on the whole acting set. The real store cannot say what is durable, so runs with it rely on their power failures.
 
+use std::collections::BTreeSet;
+
 use denc::ByteStr;
 use messages::Body;
 use os::{Coll, ObjectRead};
@@ -8,12 +10,19 @@ use types::osd_op::osd_flag;
 use types::{EVersion, GHObject, SpgId};
 
 use super::{Invariant, Sent};
-use crate::world::World;
+use crate::world::{HostId, World};
 
-#[derive(Debug)]
-pub(super) struct DurableAcks;
+#[derive(Debug, Default)]
+pub(super) struct DurableAcks {
+    /// Hosts whose disk was replaced and has no acknowledged write yet. They may have confirmed one with the disk before.
+    replaced: BTreeSet<HostId>,
+}
 
 impl Invariant for DurableAcks {
+    fn wiped(&mut self, host: HostId) {
+        self.replaced.insert(host);
+    }
+
     fn sent(&mut self, world: &World, sent: &Sent) {
         let Body::MOSDOpReply(m) = &sent.msg.body else { return };
         // Replies about a whole PG contain the version of its last write, which may still be in flight.
@@ -40,7 +49,13 @@ impl Invariant for DurableAcks {
             let is_split = pg_num(copy) > pg_num(pg);
             let of_pool = osd.pgs().map(|copy| copy.id()).filter(|i| is_split && i.pgid.pool == id.pgid.pool);
             let found = std::iter::once(id).chain(of_pool).any(|id| logged(store, id, version));
-            assert!(found, "osd.{ack} acked {version} of pg {id}, not on the disk of osd.{on}");
+            if found {
+                self.replaced.remove(&host);
+            }
+            assert!(
+                found || self.replaced.contains(&host),
+                "osd.{ack} acked {version} of pg {id}, not on the disk of osd.{on}"
+            );
         }
     }
 }

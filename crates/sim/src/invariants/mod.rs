@@ -42,7 +42,7 @@ pub trait Invariant {
 pub(crate) fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<wire::Wire>::default(),
-        Box::new(durable_acks::DurableAcks),
+        Box::new(durable_acks::DurableAcks::default()),
         Box::<epochs::Epochs>::default(),
         Box::<monitors::Monitors>::default(),
         Box::new(logs::Logs),
