@@ -14,6 +14,7 @@ mod query;
 mod quiet_sweep;
 mod reply_order;
 mod show;
+mod skip_sweep;
 mod sweep;
 
 use std::fmt::Write;
