@@ -145,8 +145,8 @@ impl Primary {
     pub(crate) fn mark_own_copy_missing(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject, version: EVersion) {
         let is_unknown = version.is_zero() && soid.is_head() && !pg.missing.contains(soid);
         if is_unknown && env.store.stat(pg.coll(), &soid.clone().into()).is_err() {
-            pg.may_not_exist.insert(soid.clone(), pg.info.history.same_interval_since);
-            self.look_up_later(pg, env);
+            self.recovery.may_not_exist.insert(soid.clone());
+            self.recovery.look_up_at.get_or_insert(env.now.mono + LOOK_UP_AGAIN);
         }
         pg.missing.add(soid, version, pg.version_before(env.store, soid, version), false);
         pg.dirty.info = true;
@@ -156,36 +156,30 @@ impl Primary {
     }
 
     /// A lookup that fails makes an object missing in an unknown version, even one that has never existed. No copy would ever
-    /// be found of that, so it is looked up again until our disk answers.
+    /// be found of that, so it is looked up again until our disk answers. That ends with the interval: in the next one, the
+    /// object may be unfound because a member has gone down before it was asked.
     pub(crate) fn forget_absent_objects(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        for (soid, since) in std::mem::take(&mut pg.may_not_exist) {
+        for soid in std::mem::take(&mut self.recovery.may_not_exist) {
             if !pg.missing.get(&soid).is_some_and(|item| item.need.is_zero()) {
                 continue;
             }
-            // After peering, it may be unfound because a member went down before it was asked.
-            let were_all_asked =
-                since == pg.info.history.same_interval_since || !self.may_be_elsewhere(pg, EVersion::ZERO);
             let is_given_up = self.missing_loc.is_unfound(&soid)
                 && !self.recovery.is_recovering(&soid)
                 && !self.scrub.repairs.is_repairing(&soid)
                 && self.replicas_lacking(pg, &soid).is_empty();
             match env.store.stat(pg.coll(), &soid.clone().into()) {
                 Ok(Some(_)) => (),
-                Ok(None) if is_given_up && were_all_asked => {
+                Ok(None) if is_given_up => {
                     let (bad, version) = (vec![pg.whoami], EVersion::ZERO);
                     self.keep_copies(pg, env, &BadCopies { soid, bad, good: Vec::new(), version, is_delete: false });
                     self.resume(pg, env);
                     pg.stat_changed(env);
                 }
-                _ => _ = pg.may_not_exist.insert(soid, since),
+                _ => {
+                    self.recovery.may_not_exist.insert(soid);
+                    self.recovery.look_up_at = Some(env.now.mono + LOOK_UP_AGAIN);
+                }
             }
-        }
-        self.look_up_later(pg, env);
-    }
-
-    pub(crate) fn look_up_later(&mut self, pg: &PgCopy, env: &Env) {
-        if !pg.may_not_exist.is_empty() {
-            self.recovery.look_up_at.get_or_insert(env.now.mono + LOOK_UP_AGAIN);
         }
     }
 

@@ -107,8 +107,6 @@ pub(crate) struct PgCopy {
     pub pieces: PieceReads,
     /// Objects that are being put together in the temp collection.
     pub temp_objects: BTreeMap<HObject, TempObject>,
-    /// Heads that count as missing only because they could not be looked up, and in which interval that was.
-    pub may_not_exist: BTreeMap<HObject, Epoch>,
 
     // What a primary keeps over intervals.
     /// The next scrub, as soon as the PG is clean.
@@ -158,7 +156,6 @@ impl PgCopy {
             recently_purged: types::IntervalSet::new(),
             pieces: PieceReads::default(),
             temp_objects: BTreeMap::new(),
-            may_not_exist: BTreeMap::new(),
             scrub_request: None,
             cut_off: SortedMap::new(),
             forced: Forced::default(),

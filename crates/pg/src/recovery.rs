@@ -71,7 +71,9 @@ pub(crate) struct Recovery {
     pub queued: bool,
     /// The cluster log says that objects are lost.
     pub unfound_told: bool,
-    /// When [`PgCopy::may_not_exist`] are looked up again.
+    /// Heads that have become missing in this interval only because they could not be looked up, …
+    pub may_not_exist: BTreeSet<HObject>,
+    /// … and when that is tried again.
     pub look_up_at: Option<Duration>,
 }
 
@@ -489,7 +491,6 @@ impl Primary {
             }
             Some(Stage::Recovering | Stage::Backfilling) if lost => {
                 self.pause(pg, env, Halt::Unfound);
-                self.look_up_later(pg, env);
                 self.discover_missing(pg, env);
                 if self.locate_in_known_copies(pg) {
                     self.resume(pg, env);
