@@ -76,7 +76,8 @@ pub fn note_skipped_maps(past: &mut PastIntervals, now: &UpActing, map: &OsdMap)
     let (epoch, acting) = (map.epoch - 1, now.acting.clone());
     let maybe_went_rw = members(&acting).next().is_some();
     let skipped = PgInterval { first: epoch, last: epoch, acting, maybe_went_rw, ..PgInterval::default() };
-    past.add_interval(false, &skipped, |osd| map.info(osd).lost_at);
+    // They may as well never have served, so they cannot speak for older intervals, as if their data had been lost.
+    past.add_interval(false, &skipped, |_| Epoch::MAX);
 }
 
 /// `None` if the OSD does not exist any more.
