@@ -229,7 +229,11 @@ impl Pg {
         self.run_ready(env);
         match msg.body {
             // The client will repeat it.
-            Body::MOSDOp(msg) if self.pg.backoffs.blocks(conn, &msg.hobj.head()) => (),
+            Body::MOSDOp(msg) if self.pg.backoffs.blocks(conn, &msg.hobj.head()) => {
+                if let Role::Primary(p) = &mut self.role {
+                    p.note_backed_off(&self.pg, env, msg.reqid(session.peer.name, tid), msg.hobj.head());
+                }
+            }
             Body::MOSDOp(mut msg) => {
                 self.pg.drop_purged_snaps(&mut msg.snaps);
                 let reqid = msg.reqid(session.peer.name, tid);

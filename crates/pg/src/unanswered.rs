@@ -27,6 +27,18 @@ pub(crate) struct Unanswered {
     renew_at: Version,
 }
 
+impl Unanswered {
+    fn follow(&mut self, env: &Env, reqid: OsdReqId, awaited: HObject, logged_at: EVersion) {
+        if let Some((soid, _)) = self.requests.get_mut(&reqid) {
+            *soid = awaited;
+        } else if self.requests.len() < period(env) {
+            let due = logged_at.version + period(env) as u64;
+            self.renew_at = if self.requests.is_empty() { due } else { due.min(self.renew_at) };
+            self.requests.insert(reqid, (awaited, logged_at));
+        }
+    }
+}
+
 /// After so many other writes, results are logged again. No more requests than that are followed, or their entries would
 /// displace each other.
 fn period(env: &Env) -> usize {
@@ -46,15 +58,18 @@ impl Primary {
             self.unanswered.requests.remove(&op.reqid);
             return pg.answer_again(env, op, Recorded { version, ..recorded });
         };
-        let Unanswered { requests, renew_at } = &mut self.unanswered;
-        if let Some((awaited, _)) = requests.get_mut(&op.reqid) {
-            *awaited = soid.clone();
-        } else if requests.len() < period(env) {
-            let due = recorded.version.version + period(env) as u64;
-            *renew_at = if requests.is_empty() { due } else { due.min(*renew_at) };
-            requests.insert(op.reqid, (soid.clone(), recorded.version));
-        }
+        self.unanswered.follow(env, op.reqid, soid.clone(), recorded.version);
         self.wait_for_object(pg, env, op, soid);
+    }
+
+    /// A request is dropped because of a backoff, and its client repeats it only when that ends.
+    pub(crate) fn note_backed_off(&mut self, pg: &PgCopy, env: &Env, reqid: OsdReqId, head: HObject) {
+        if let Some(recorded) = pg.log.request(&reqid)
+            && self.serves(pg)
+            && self.is_unrecovered(pg, &head)
+        {
+            self.unanswered.follow(env, reqid, head, recorded.version);
+        }
     }
 
     /// What a member lacks of a write to an object: its head, or the clone that it has made.

@@ -55,14 +55,16 @@ impl Waiting {
         self.for_lock.get(head).and_then(|ops| ops.iter().next()).is_some_and(|first| first.arrival <= op.arrival)
     }
 
-    /// Takes the resends of a write that is about to be logged out of the queue for its object's lock. By their turn, later
-    /// writes could have been answered, and the log could have forgotten the request.
+    /// Takes the resends of a write that is about to be logged out of the queues that other writes pass. By their turn, the log
+    /// could have forgotten the request.
     pub fn take_resends(&mut self, op: &ClientOp) -> Vec<ClientOp> {
-        if self.for_lock.is_empty() || injected_bugs::has(Bug::OvertakenResend) {
+        if injected_bugs::has(Bug::OvertakenResend) {
             return Vec::new();
         }
-        let Some(queue) = self.for_lock.get_mut(&op.head()) else { return Vec::new() };
-        std::iter::from_fn(|| queue.take(op.reqid)).collect()
+        let by_object = [&mut self.for_lock, &mut self.for_object].into_iter().filter(|queues| !queues.is_empty());
+        let queues = by_object.filter_map(|queues| queues.get_mut(&op.head()));
+        let queues = queues.chain([&mut self.for_scrub, &mut self.for_room]);
+        queues.flat_map(|queue| std::iter::from_fn(|| queue.take(op.reqid))).collect()
     }
 
     /// The next op to try. Of the queues for locks, only `reads_left` more reads are taken: the rest keeps its place, as if

@@ -168,6 +168,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             sweep::shorten_logs(c);
             c.cfg.pg_log_dups_tracked = 2;
         }
+        ["dups", n] => c.cfg.pg_log_dups_tracked = num(n) as usize,
         ["report"] => return Some(format!("news of {:?}", c.report())),
         ["outdated"] => return Some(format!("{:?}", std::mem::take(&mut c.outdated))),
         ["big", name, kib] => {
