@@ -53,6 +53,7 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
     }
     let open = || FileDevice::open(&new, true);
     let device: Arc<dyn BlockDevice> = Arc::new(open().or_else(|_| remove(&new).and_then(|()| open()))?);
+    crate::durable::inherit_access(&fs::File::open(&new)?, &dir.join("kv"));
     let name = dir.display();
     let size = devices.kv.allocated();
     let free = devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.free);
@@ -285,6 +286,22 @@ mod tests {
         }
         durable_rows.dedup();
         assert!(durable_rows.is_sorted() && durable_rows.len() > 3, "each commit saves more: {durable_rows:?}");
+    }
+
+    #[test]
+    fn the_new_files_get_the_owner_and_mode_of_the_old_ones() {
+        let old = Old::new("owner");
+        let files = ["kv", "superblock"].map(|name| old.0.join(name));
+        for file in &files {
+            fs::set_permissions(file, std::os::unix::fs::PermissionsExt::from_mode(0o660)).unwrap();
+            // Only root may.
+            let _ = std::os::unix::fs::chown(file, Some(1234), Some(5678));
+        }
+        let access = || files.each_ref().map(|file| fs::metadata(file).map(|m| (m.uid(), m.gid(), m.mode())).unwrap());
+        let before = access();
+        drop(old.open().unwrap());
+        assert!(old.has_tree());
+        assert_eq!(access(), before);
     }
 
     #[test]

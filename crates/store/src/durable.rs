@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 
 /// Makes the creation or removal of `path` durable, unless its folder may not be read or its file system syncs no folders.
@@ -49,6 +50,15 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
     let new = path.ancestors().take_while(|folder| !folder.exists()).count();
     fs::create_dir_all(&path)?;
     path.ancestors().take(new).try_for_each(sync_parent)
+}
+
+/// Gives a file the owner and mode of the one that it will replace, as far as we may: its owner must still be able to use it
+/// after `sudo`.
+pub(crate) fn inherit_access(new: &File, old: &Path) {
+    if let Ok(old) = fs::metadata(old) {
+        let _ = fchown(new, Some(old.uid()), Some(old.gid()));
+        let _ = new.set_permissions(old.permissions());
+    }
 }
 
 /// Makes the new name durable.

@@ -167,7 +167,10 @@ impl Superblock {
     /// Writes the superblock durably; it makes the folder a store.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         let tmp = dir.join("superblock.tmp");
-        let mut file = File::create(&tmp)?;
+        // It may be another user's, or a link.
+        let _ = fs::remove_file(&tmp);
+        let mut file = File::create_new(&tmp)?;
+        crate::durable::inherit_access(&file, &dir.join("superblock"));
         #[cfg(test)]
         crate::device::others::write()?;
         file.write_all(self.to_text().as_bytes())?;
