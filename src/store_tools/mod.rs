@@ -33,10 +33,11 @@ pub fn run(command: &StoreCommand) -> Result<i32> {
         StoreCommand::Grow(store) => devices::grow(&store_dir(&store.dir)?),
         StoreCommand::Trim(store) => devices::trim(store),
         StoreCommand::Wipe { device, yes } => devices::wipe(device, *yes),
-        StoreCommand::List { store, pgid: None } => objects::list_pgs(&open_what_is_left(store, true)?),
-        StoreCommand::List { store, pgid: Some(pgid) } => objects::list(&open_what_is_left(store, true)?, pgid),
+        StoreCommand::List { store, pgid: None } => objects::list_pgs(&open_what_is_left(store, true)?.0),
+        StoreCommand::List { store, pgid: Some(pgid) } => objects::list(&open_what_is_left(store, true)?.0, pgid),
         StoreCommand::Export { store, pgid, file, skip_unreadable } => {
-            pgs::export(&open_what_is_left(store, *skip_unreadable)?, pgid, file, *skip_unreadable)
+            let (store, lacks_writes) = open_what_is_left(store, *skip_unreadable)?;
+            pgs::export(&store, lacks_writes, pgid, file, *skip_unreadable)
         }
         StoreCommand::Import { store, file, dry_run, force } => pgs::import(store, file, *dry_run, *force),
         StoreCommand::RemoveObject { store, pgid, object, namespace, clone, yes } => {
@@ -118,8 +119,8 @@ fn open_read_only(at: &StoreArg) -> Result<Store> {
     Store::open_read_only(&dir, Options::default()).map_err(|e| cannot_open(&dir, e))
 }
 
-/// The same; if the log is damaged and `may_lose_writes`, in the state before the damage.
-fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<Store> {
+/// The same; if the log is damaged and `may_lose_writes`, in the state before the damage. Says whether that is the case.
+fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<(Store, bool)> {
     let dir = store_dir(&at.dir)?;
     match Store::open_read_only(&dir, Options::default()) {
         Err(OpenError::Wal(e)) if e.spares_earlier_transactions() => {
@@ -128,9 +129,9 @@ fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<Store> {
                 bail!("{why}; --skip-unreadable exports the PG as it was before that");
             }
             cli::complain!("{why}; using the state before that, which lacks the newest writes");
-            Store::open_before_damage(&dir, Options::default())
+            Store::open_before_damage(&dir, Options::default()).map(|store| (store, true))
         }
-        opened => opened,
+        opened => opened.map(|store| (store, false)),
     }
     .map_err(|e| cannot_open(&dir, e))
 }

@@ -15,7 +15,7 @@ use types::SpgId;
 
 use super::{Mode, commit, how_to_check_copies, open, pg_in};
 
-pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> Result<i32> {
+pub fn export(store: &Store, lacks_writes: bool, pgid: &str, file: &Path, skip_unreadable: bool) -> Result<i32> {
     let id = pg_in(store, pgid)?;
     if file.exists() {
         bail!("{} already exists", file.display());
@@ -23,7 +23,7 @@ pub fn export(store: &Store, pgid: &str, file: &Path, skip_unreadable: bool) -> 
     let origin = Offline::open_for_export(store, store.uuid())?.origin(id)?;
     let cannot_create = || format!("cannot create {}", file.display());
     let out = ExportFile::create_new(file).with_context(cannot_create)?;
-    let totals = write(store, origin, &out.file, skip_unreadable)?;
+    let totals = write(store, export_import::Head { lacks_writes, ..origin }, &out.file, skip_unreadable)?;
     out.finish().with_context(cannot_create)?;
     cli::say!("exported PG {pgid} to {}: {totals}", file.display());
     warn_if_partial(store, id);

@@ -3,6 +3,7 @@ import gzip
 import json
 import os
 import pathlib
+import shutil
 import tempfile
 
 from cluster import Cluster, run
@@ -404,3 +405,29 @@ def a_pg_is_exported_as_it_was_before_a_damaged_batch_of_the_log(t):
         c.ceph('osd', 'lost', osd, '--yes-i-really-mean-it')
         assert c.get('p', 'before') == data['before']
         assert c.rados('-p', 'p', 'ls').text.split() == ['before']
+
+
+@test
+def a_copy_that_lacks_writes_is_not_imported_where_it_would_replace_an_intact_one(t):
+    with Lab(t.binary) as c, tempfile.TemporaryDirectory() as d:
+        c.pool('p', pgs=1, size=2, min_size=1)
+        data = {name: os.urandom(8192) for name in ('before', 'damaged', 'after')}
+        for name in data:
+            c.put('p', name, data[name])
+        pgid, (osd, intact) = c.where('p', 'before')
+        store, file = os.path.join(c.dir, 'osd.%d' % osd, 'store'), os.path.join(d, 'pg')
+        for member in (osd, intact):
+            c.kill('osd.%d' % member)
+        with open(os.path.join(store, 'wal'), 'r+b') as wal:
+            wal.seek(wal.read().index(data['damaged'][100:200]))
+            wal.write(bytes(100))
+        c.store('export', osd, pgid, file, '--skip-unreadable')
+        shutil.rmtree(store)
+        c.start('osd.%d' % osd)
+        c.stop('osd.%d' % osd)
+        c.store('remove-pg', osd, pgid, '--yes', rc=None)
+        one_line(c.store('import', osd, file, rc=1), 'lacks', 'osd.%d' % intact, 'another OSD', '--force')
+        c.store('import', osd, file, '--force', '--dry-run')
+        for member in (osd, intact):
+            c.start('osd.%d' % member)
+        assert {name: c.get('p', name) for name in data} == data

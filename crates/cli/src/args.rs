@@ -301,7 +301,7 @@ pub enum StoreCommand {
         /// Only check whether the import is possible
         #[arg(long)]
         dry_run: bool,
-        /// Although the maps between are forgotten: no newer copy of the PG can exist
+        /// Although the maps between are forgotten, or the file lacks writes: no newer copy of the PG can exist
         #[arg(long)]
         force: bool,
     },

@@ -49,6 +49,10 @@ pub enum Refusal {
         "osd.{whoami} has PG {other}, which overlaps the exported PG because of a split or a merge: import into another OSD, or, if that copy is useless, remove it first with `spirula store remove-pg`"
     )]
     Overlaps { whoami: i32, other: PgId },
+    #[error(
+        "the file lacks the newest writes, and osd.{whoami} was a member of the PG, so the PG would go on without osd.{other} and discard the writes there too: import into another OSD, or repeat with --force if no intact copy can return"
+    )]
+    LacksWrites { whoami: i32, other: i32 },
     #[error("the map in the file does not decode: {0}")]
     BadMap(denc::DecodeError),
     #[error("the map in the file is of epoch {0}, but the PG was exported at {1}")]
@@ -110,7 +114,16 @@ impl<'a> Offline<'a> {
         let map = self.raw_map(epoch)?.ok_or_else(|| MapError::Missing(format!("osdmap.{epoch}")))?;
         let sb = &self.superblock;
         let (fsid, osd_fsid, whoami) = (sb.cluster_fsid, sb.osd_fsid, sb.whoami);
-        Ok(Head { pgid: id, fsid, whoami, osd_fsid, epoch, map, last_update: types::EVersion::ZERO })
+        Ok(Head {
+            pgid: id,
+            fsid,
+            whoami,
+            osd_fsid,
+            epoch,
+            map,
+            last_update: types::EVersion::ZERO,
+            lacks_writes: false,
+        })
     }
 
     /// How the pools' own options say that their data is compressed.
@@ -130,7 +143,7 @@ impl<'a> Offline<'a> {
         read_full(self.store, epoch)
     }
 
-    /// Checks whether an exported PG can be imported. `force` permits that maps after its epoch are missing.
+    /// Checks whether an exported PG can be imported. `force` says that no newer copy of it can exist.
     ///
     /// # Errors
     /// The reason why not.
@@ -154,6 +167,13 @@ impl<'a> Offline<'a> {
             return Err(Refusal::OtherMap(then.epoch, head.epoch));
         }
         let pg_num = pg_num(&self.map, id).and(pg_num(&then, id))?;
+        // Peering trusts a member's copy to have all writes of the interval, and waits for no other member.
+        let members = if head.lacks_writes && !force { then.pg_to_up_acting(id.pgid).acting } else { Vec::new() };
+        if members.contains(&sb.whoami)
+            && let Some(&other) = members.iter().find(|osd| ![sb.whoami, head.whoami].contains(osd))
+        {
+            return Err(Refusal::LacksWrites { whoami: sb.whoami, other });
+        }
         let bits = id.pgid.split_bits(pg_num);
         self.check_not_merged(head, pg_num)?;
         self.check_no_overlap(id, bits)?;

@@ -47,11 +47,13 @@ pub struct Head {
     /// The full map of that epoch.
     pub map: Bytes,
     pub last_update: EVersion,
+    /// The store's log was damaged, so the copy may lack writes that it has acknowledged.
+    pub lacks_writes: bool,
 }
 
 impl Encode for Head {
     fn encode(&self, e: &mut Encoder) {
-        e.versioned(1, 1, |e| {
+        e.versioned(2, 1, |e| {
             e.put(&self.pgid);
             e.put(&self.fsid);
             e.i32(self.whoami);
@@ -59,6 +61,7 @@ impl Encode for Head {
             e.u32(self.epoch);
             e.blob(&self.map);
             e.put(&self.last_update);
+            e.put(&self.lacks_writes);
         });
     }
 }
@@ -66,7 +69,7 @@ impl Encode for Head {
 impl Decode for Head {
     const MIN_SIZE: usize = 6;
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
-        d.versioned("exported PG", 1, |d, _| {
+        d.versioned("exported PG", 2, |d, version| {
             Ok(Self {
                 pgid: d.get()?,
                 fsid: d.get()?,
@@ -75,6 +78,7 @@ impl Decode for Head {
                 epoch: d.u32()?,
                 map: d.blob()?,
                 last_update: d.get()?,
+                lacks_writes: version >= 2 && d.get()?,
             })
         })
     }

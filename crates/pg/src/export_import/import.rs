@@ -184,13 +184,15 @@ impl Importer<'_, '_> {
     }
 
     /// Reads the PG back, adds skipped objects to its missing set, and removes the mark that it is being deleted.
-    fn finish(&mut self, skipped: Vec<(HObject, EVersion)>) -> Result<(), ImportError> {
+    fn finish(&mut self, mut skipped: Vec<(HObject, EVersion)>) -> Result<(), ImportError> {
         let mut stored = persist::read(self.id, self.store)?;
+        // What backfill has not reached may have been deleted long ago.
+        skipped.retain(|(soid, _)| *soid <= stored.info.last_backfill);
         let mut txn = Transaction::new();
         if !skipped.is_empty() {
             for (soid, need) in &skipped {
-                // The copy may have lacked a later write to it already.
-                match stored.missing.get(soid).filter(|item| item.need > *need) {
+                // The copy may have needed another version already: a later one, or the one before a divergent write.
+                match stored.missing.get(soid).filter(|item| !item.need.is_zero()) {
                     Some(_) => stored.missing.revise_have(soid, EVersion::ZERO),
                     None => stored.missing.add(soid, *need, EVersion::ZERO, false),
                 }

@@ -76,7 +76,7 @@ fn a_pg() -> MemStore {
 fn head() -> Head {
     let (fsid, osd_fsid) = (Uuid::from_random([1; 16]), Uuid::from_random([2; 16]));
     let map = Bytes::from_static(b"a map");
-    Head { pgid: id(), fsid, whoami: 2, osd_fsid, epoch: 0, map, last_update: EVersion::ZERO }
+    Head { pgid: id(), fsid, whoami: 2, osd_fsid, epoch: 0, map, last_update: EVersion::ZERO, lacks_writes: true }
 }
 
 fn exported(store: &MemStore) -> (Vec<u8>, Exported) {
@@ -86,11 +86,15 @@ fn exported(store: &MemStore) -> (Vec<u8>, Exported) {
 }
 
 fn imported(file: &[u8], upto: usize) -> (MemStore, Result<Totals, ImportError>) {
+    imported_with_bits(file, 1, upto)
+}
+
+fn imported_with_bits(file: &[u8], bits: u32, upto: usize) -> (MemStore, Result<Totals, ImportError>) {
     let (mut done, mut view) = (0, meta());
     // Reads must show each transaction at once. The store is borrowed meanwhile, so import again for each transaction.
     let result = loop {
         let (mut n, mut next) = (0, view.clone());
-        let result = import(file, &view, 1, Transaction::new(), &mut |txn| {
+        let result = import(file, &view, bits, Transaction::new(), &mut |txn| {
             n += 1;
             if n <= done {
                 return Ok(());
@@ -113,12 +117,33 @@ fn an_imported_pg_equals_the_exported_one() {
     let store = a_pg();
     let (file, done) = exported(&store);
     let (head, totals) = check(&file[..]).expect("a valid file");
-    assert_eq!((head.epoch, head.last_update, totals), (9, v(3), done.totals));
+    assert_eq!((head.epoch, head.last_update, head.lacks_writes, totals), (9, v(3), true, done.totals));
     assert_eq!(totals, Totals { objects: 3, bytes: totals.bytes, omap_keys: 3000, skipped: 0 });
     let (copy, result) = imported(&file, usize::MAX);
     assert_eq!(result.expect("imported"), totals);
     assert_eq!(copy, store);
     assert_eq!(clone_index(&copy), clone_index(&store));
+}
+
+#[test]
+fn an_export_of_the_first_release_is_imported() {
+    let mut file = Vec::new();
+    let packed = include_bytes!("../../testdata/export-d83a904.gz");
+    std::io::copy(&mut flate2::read::GzDecoder::new(&packed[..]), &mut file).expect("a gzip file");
+    let (head, totals) = check(&file[..]).expect("a valid file");
+    assert_eq!((head.last_update.to_string(), totals.objects), ("11'7".to_owned(), 4));
+    let (copy, result) = imported_with_bits(&file, 0, usize::MAX);
+    result.expect("imported");
+    let coll = Coll::Pg(head.pgid);
+    let (objects, _) = copy.list(coll, &GHObject::min(), usize::MAX).expect("readable");
+    let find = |name: &str, snap| objects.iter().find(|o| o.hobj.oid == name && o.hobj.snap == snap).expect(name);
+    let data = |name, snap, off| copy.read(coll, find(name, snap), off, 100).expect("readable").expect(name);
+    assert_eq!([data("a", 1, 0), data("a", SNAP_HEAD, 0), data("c", SNAP_HEAD, 70_000)], ["before", "after", "far"]);
+    let omap = copy.whole_omap(coll, find("b", SNAP_HEAD)).expect("readable");
+    assert_eq!(omap, [("key".into(), "value".into())]);
+    assert!(!head.lacks_writes);
+    assert_eq!(clone_index(&copy).expect("readable").0.len(), 1);
+    assert_eq!(persist::read(head.pgid, &copy).expect("readable").info.last_update, head.last_update);
 }
 
 #[test]
@@ -177,22 +202,38 @@ fn a_clone_is_exported_although_the_index_of_clones_is_unreadable() {
     assert!(exported(&store).0 == intact);
 }
 
-#[test]
-fn an_object_that_lacked_a_later_write_at_the_export_lacks_it_after_the_import() {
+/// What an imported copy misses, if `big` could not be read at its export, and its record was changed in this way before.
+fn missing_after_import(change: impl FnOnce(&mut PgInfo, &mut Missing)) -> Missing {
     let (mut store, big) = (a_pg(), oid("big", SNAP_HEAD));
-    let persist::Stored { info, past, mut log, mut missing, epoch, .. } =
+    let persist::Stored { mut info, past, mut log, mut missing, epoch, .. } =
         persist::read(id(), &store).expect("readable");
-    missing.add(&big.hobj, v(9), v(3), false);
+    change(&mut info, &mut missing);
     let mut txn = Transaction::new();
     let parts = Parts { id: id(), epoch, info: &info, past: &past, log: &mut log, missing: &mut missing };
-    persist::write(Dirty { info: true, ..Dirty::default() }, parts, &mut txn);
+    persist::write(Dirty { info: true, big: true, ..Dirty::default() }, parts, &mut txn);
     store.apply(&txn).expect("a sound transaction");
     store.make_data_unreadable(coll(), &big).expect("it is there");
     let (copy, result) = imported(&exported(&store).0, usize::MAX);
     result.expect("imported");
-    let stored = persist::read(id(), &copy).expect("it can be read");
-    let item = stored.missing.get(&big.hobj).expect("it is known to be missing");
-    assert_eq!((item.need, item.have), (v(9), EVersion::ZERO));
+    persist::read(id(), &copy).expect("it can be read").missing
+}
+
+#[test]
+fn an_unreadable_object_that_needed_another_version_at_the_export_needs_that_after_the_import() {
+    let big = oid("big", SNAP_HEAD).hobj;
+    // It is stored at version 3, which either was overwritten or turned out to be divergent.
+    for need in [v(9), v(2)] {
+        let missing = missing_after_import(|_, missing| missing.add(&big, need, v(3), false));
+        assert_eq!(missing.get(&big).map(|item| (item.need, item.have)), Some((need, EVersion::ZERO)));
+    }
+}
+
+#[test]
+fn an_unreadable_object_that_backfill_had_not_reached_is_not_missing() {
+    let big = oid("big", SNAP_HEAD).hobj;
+    for (reached, is_missing) in [(oid("a", SNAP_HEAD).hobj, false), (big.clone(), true)] {
+        assert_eq!(missing_after_import(|info, _| info.last_backfill = reached).contains(&big), is_missing);
+    }
 }
 
 #[test]
