@@ -124,7 +124,7 @@ pub struct Cluster {
     pub clients: Vec<HostId>,
     pub work: SharedWork,
     wiped_mons: Vec<Rc<Cell<bool>>>,
-    operator: HostId,
+    pub operator: HostId,
     mailbox: Rc<RefCell<Mailbox>>,
     next_request: u64,
     disks: Disks,

@@ -16,6 +16,7 @@ mod marked_down;
 mod mons;
 mod outdated_stores;
 mod pg_num;
+mod resends;
 mod scale;
 mod scenarios;
 mod seeds;
