@@ -56,7 +56,7 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
 /// after `sudo`.
 pub(crate) fn inherit_access(new: &File, old: &Path) {
     if let Ok(old) = fs::metadata(old) {
-        let _ = fchown(new, Some(old.uid()), Some(old.gid()));
+        let _ = fchown(new, Some(old.uid()), Some(old.gid())).or_else(|_| fchown(new, None, Some(old.gid())));
         let _ = new.set_permissions(old.permissions());
     }
 }
