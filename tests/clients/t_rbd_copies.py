@@ -78,3 +78,20 @@ def random_changes_by_librbd_and_by_our_tools_keep_all_data(t):
     for seed in 1, 2:
         with contextlib.redirect_stdout(None):
             random_images.Run(t.clients, client, pool, t.binary, seed).play()
+
+
+@test
+def a_flattened_clone_shows_no_later_data_of_its_parent_to_a_reader_that_had_it_open(t):
+    io = t.io(app='rbd')
+    RBD.create(io, 'parent', 1 << ORDER, ORDER, old_format=False, features=rbd.RBD_FEATURE_LAYERING)
+    with rbd.Image(io, 'parent') as parent:
+        parent.create_snap('base')
+        parent.protect_snap('base')
+        RBD.clone(io, 'parent', 'base', io, 'clone')
+        parent.write(b'later', 0)
+        # It has no watch, and does not learn that the parent is gone.
+        with rbd.Image(io, 'clone', read_only=True) as reader, rbd.Image(io, 'clone') as clone:
+            clone.flatten()
+            parent.unprotect_snap('base')
+            parent.remove_snap('base')
+            assert reader.read(0, 5) == bytes(5)

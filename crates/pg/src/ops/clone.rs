@@ -11,10 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::{Encoder, to_bytes};
+use messages::MOSDOp;
 use os::TxOp;
 use types::errno::{EBUSY, EINVAL, ENOENT};
+use types::osd_op::op_flag;
 use types::{
-    HObject, IntervalSet, LogEntry, LogOp, ObjectInfo, ObjectModDesc, SNAP_HEAD, SnapId, SnapSet, object_flag,
+    HObject, IntervalSet, LogEntry, LogOp, ObjectInfo, ObjectModDesc, SNAP_HEAD, SnapId, SnapSet, object_flag, osd_flag,
 };
 
 use super::exec::{Exec, OI_NAME, SS_NAME, Step, Stop};
@@ -50,19 +52,18 @@ pub(super) fn find(env: &OpEnv, head: &HObject, snapset: &SnapSet, snap: SnapId,
     Ok(if map_to_clone || holds && !removed { Found::Object(soid) } else { Found::Nothing })
 }
 
-/// Like [`find`], but unlike in Ceph, a removed snapshot of an image shows the next state that still exists.
+/// Like [`find`], but unlike in Ceph, a removed snapshot of an image shows a deep copy the next state that still exists.
 ///
 /// librbd 16 copies an image by listing each object's clones and reading them at their newest snapshots, even removed
 /// ones. It takes ENOENT for a hole, and of later states it copies only what has changed. So a deep copy or migration
 /// would silently lose data of the image and its other snapshots. The next state has all the data that they need.
-pub(super) fn find_for_read(
-    env: &OpEnv,
-    head: &HObject,
-    snapset: &SnapSet,
-    snap: SnapId,
-    map_to_clone: bool,
-) -> Step<Found> {
-    if !is_removed_snap_of_image(env, head, snap) || map_to_clone {
+///
+/// Its reads have the flag `NOCACHE`. Those through the parent of a clone do not, and need ENOENT: their client may not know
+/// yet that the clone was flattened.
+pub(super) fn find_for_read(env: &OpEnv, head: &HObject, snapset: &SnapSet, msg: &MOSDOp) -> Step<Found> {
+    let (snap, map_to_clone) = (msg.hobj.snap, msg.has_flag(osd_flag::MAP_SNAP_CLONE));
+    let may_be_copy = msg.ops.iter().any(|op| op.flags & op_flag::FADVISE_NOCACHE != 0);
+    if !may_be_copy || !is_removed_snap_of_image(env, head, snap) || map_to_clone {
         return find(env, head, snapset, snap, map_to_clone);
     }
     match snapset.clones.iter().find(|c| **c >= snap) {

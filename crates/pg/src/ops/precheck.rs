@@ -82,9 +82,8 @@ fn run_on_object(env: &mut OpEnv, msg: &MOSDOp, access: Access, head: &HObject) 
     let mut context = context_of(env, head, || replaces_object(msg, access))?;
     let snapset = context.ssc.clone();
     if msg.hobj.snap != SNAP_HEAD && msg.hobj.snap != SNAP_DIR {
-        let map_to_clone = msg.has_flag(osd_flag::MAP_SNAP_CLONE);
         let found = match context.obs.exists {
-            true => find_for_read(env, head, &snapset, msg.hobj.snap, map_to_clone)?,
+            true => find_for_read(env, head, &snapset, msg)?,
             false => Found::Nothing,
         };
         let Found::Object(soid) = found else { return not_found(env, msg) };

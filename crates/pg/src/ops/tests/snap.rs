@@ -201,14 +201,20 @@ fn a_clone_is_deleted_with_its_last_snapshot() {
 }
 
 #[test]
-fn a_removed_snapshot_of_an_image_shows_the_next_state_that_exists() {
+fn a_removed_snapshot_of_an_image_shows_a_deep_copy_the_next_state_that_exists() {
     let (mut r, image) = (Rig::new(), "rbd_data.1.0");
     for (snaps, text) in [(&[1][..], "a"), (&[3, 2, 1], "b"), (&[4, 3, 2, 1], "c")] {
         r.snaps(snaps[0], snaps);
         assert_eq!([image, "other"].map(|oid| r.run(oid, vec![append(text)])), [0, 0]);
     }
-    let shown = |r: &mut Rig, oid| [1, 2, 3, 4].map(|snap| r.at(snap, |r| r.size(oid)).ok());
+    let size_with = |r: &mut Rig, oid, flags| {
+        let (result, data) = r.one(oid, OsdOp { flags, ..read(0, 0) });
+        (result == 0).then_some(data.len())
+    };
+    let shown_with = |r: &mut Rig, oid, flags| [1, 2, 3, 4].map(|snap| r.at(snap, |r| size_with(r, oid, flags)));
+    let shown = |r: &mut Rig, oid| shown_with(r, oid, types::osd_op::op_flag::FADVISE_NOCACHE);
     r.removed_snaps = [(3, 2)].into_iter().collect();
+    assert_eq!(shown_with(&mut r, image, 0), [None, Some(1), None, None]);
     assert_eq!(shown(&mut r, "other"), [None, Some(1), None, None]);
     assert_eq!(shown(&mut r, image), [None, Some(1), Some(1), Some(2)]);
     r.trim(image, 3, 3);
