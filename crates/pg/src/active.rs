@@ -115,6 +115,7 @@ impl Primary {
         pg.contexts.set_limit(env.cfg.contexts_of_pg());
         self.need_up_thru = false;
         pg.activate_self();
+        pg.expect_resends(env.now.mono);
         pg.last_update_ondisk = pg.info.last_update;
         pg.then.push(OnCommit::Activated { reset: pg.last_peering_reset, activation });
 

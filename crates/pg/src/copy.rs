@@ -17,6 +17,7 @@ use crate::env::Env;
 use crate::interval::{UpActing, members};
 use crate::lease::Leases;
 use crate::log::PgLog;
+use crate::log_trim::ExtraDups;
 use crate::lost_writes::Confirmed;
 use crate::missing::Missing;
 use crate::object::ObjectContexts;
@@ -94,6 +95,7 @@ pub(crate) struct PgCopy {
     pub last_peering_reset: Epoch,
     /// All writes up to this one are on disk on every member; a replica knows that from its primary.
     pub last_update_ondisk: EVersion,
+    pub extra_dups: ExtraDups,
     /// What the other members of earlier intervals had on disk.
     pub confirmed: SortedMap<OsdId, Confirmed>,
     pub leases: Leases,
@@ -145,6 +147,7 @@ impl PgCopy {
             waiting_for_map: VecDeque::new(),
             last_peering_reset: env.map.epoch,
             last_update_ondisk: EVersion::ZERO,
+            extra_dups: ExtraDups::default(),
             confirmed: SortedMap::new(),
             leases: Leases::default(),
             contexts: ObjectContexts::default(),

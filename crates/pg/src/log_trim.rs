@@ -2,6 +2,8 @@
 //!
 //! Writes trim it. But the share shrinks when the OSD gets more PGs, so unlike in Ceph, a clean PG also trims without a write.
 
+use std::time::Duration;
+
 use messages::MOSDPGTrim;
 use types::{EVersion, OsdId};
 
@@ -10,6 +12,44 @@ use crate::env::{Env, PgConfig};
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::replica::Replica;
+
+/// How long after an activation a primary expects the resends.
+const RESENDS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Clients send all unanswered writes again in a new interval. These can be more than `osd_pg_log_dups_tracked`, since an OSD
+/// admits more than Ceph's does, so the primary remembers that many more for a while.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ExtraDups {
+    /// The newest write that is known to have committed in an earlier interval.
+    committed: EVersion,
+    count: usize,
+    until: Duration,
+}
+
+impl ExtraDups {
+    fn count_at(&self, now: Duration) -> usize {
+        if now < self.until { self.count } else { 0 }
+    }
+}
+
+impl PgCopy {
+    /// An interval has ended.
+    pub(crate) fn forget_committed(&mut self) {
+        let committed = std::mem::take(&mut self.last_update_ondisk);
+        self.extra_dups.committed = self.extra_dups.committed.max(committed);
+    }
+
+    /// We activate as the primary.
+    pub(crate) fn expect_resends(&mut self, now: Duration) {
+        let unanswered = self.log.after(self.extra_dups.committed).len() + self.waiting.iter().count();
+        self.extra_dups.count = unanswered.max(self.extra_dups.count_at(now));
+        self.extra_dups.until = now + RESENDS_WITHIN;
+    }
+
+    pub(crate) fn trim_log(&mut self, env: &Env, to: EVersion) {
+        self.log.trim(to, env.cfg.pg_log_dups_tracked.saturating_add(self.extra_dups.count_at(env.now.mono)));
+    }
+}
 
 impl Pg {
     /// Whether [`Self::trim_idle_log`] would do something.
@@ -22,7 +62,7 @@ impl Pg {
         let Some(trim_to) = self.idle_trim_to(env.cfg) else { return };
         self.as_primary(env, |p, pg, env| {
             p.trim_to = trim_to;
-            pg.log.trim(trim_to, env.cfg.pg_log_dups_tracked);
+            pg.trim_log(env, trim_to);
             for osd in p.replicas() {
                 env.send_osd(osd, MOSDPGTrim { epoch: pg.map.epoch, pgid: pg.id, trim_to });
             }
@@ -55,7 +95,7 @@ impl Replica {
         let is_from_primary = self.is_active() && from == pg.ua.acting_primary && !pg.is_stale(from, m.epoch);
         if is_from_primary && m.trim_to <= pg.info.last_update {
             pg.last_update_ondisk = pg.last_update_ondisk.max(m.trim_to);
-            pg.log.trim(m.trim_to, env.cfg.pg_log_dups_tracked);
+            pg.trim_log(env, m.trim_to);
         }
     }
 }

@@ -29,7 +29,7 @@ impl Primary {
             self.backfill.note_entry(&entry);
             pg.append_entry(entry);
         }
-        pg.log.trim(self.trim_to, env.cfg.pg_log_dups_tracked);
+        pg.trim_log(env, self.trim_to);
         for context in contexts {
             pg.contexts.put(context);
         }

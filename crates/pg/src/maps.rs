@@ -2,7 +2,7 @@
 
 use osdmap::OsdMap;
 use types::pool::flag as pool_flag;
-use types::{EVersion, Epoch, PgPool, osdmap_flag};
+use types::{Epoch, PgPool, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
@@ -93,7 +93,7 @@ impl Pg {
         env.scrubs.forget(self.pg.id);
         self.pg.release_scrub_waiters();
         self.interrupt_ops(env, same_primary && leads);
-        self.pg.last_update_ondisk = EVersion::ZERO;
+        self.pg.forget_committed();
         if was_primary || leads {
             env.out.push(PgOutput::PgTempDone);
             env.out.push(PgOutput::MergeOff);

@@ -391,7 +391,7 @@ impl Replica {
         pg.dirty.info |= pg.info.stats.stats_invalid != m.pg_stats.stats_invalid;
         pg.info.stats = m.pg_stats;
         pg.last_update_ondisk = pg.last_update_ondisk.max(m.min_last_complete_ondisk);
-        pg.log.trim(m.pg_trim_to.min(pg.info.last_update), env.cfg.pg_log_dups_tracked);
+        pg.trim_log(env, m.pg_trim_to.min(pg.info.last_update));
         pg.txn.append(txn);
         pg.dirty.fast = true;
         pg.write_metadata_with(encoded);
