@@ -174,7 +174,7 @@ impl Flow {
         let claim = self.claims.get(&link);
         let has_turn = claim.is_some_and(|c| c.has_turn);
         let reserved = claim.map_or(0, |c| c.counts().of_room);
-        let goes_on = if frame == 0 { has_turn } else { claim.is_some_and(|c| c.incoming >= frame) };
+        let goes_on = if frame == 0 { has_turn && room > 0 } else { claim.is_some_and(|c| c.incoming >= frame) };
         let fits = goes_on || (self.queue.is_empty() || has_turn) && self.has_room(frame, reserved, room);
         self.update(link, |c| {
             c.reserve(now, if fits { frame } else { 0 });
@@ -293,6 +293,17 @@ mod tests {
 
     fn at(ms: u64) -> Duration {
         Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_turn_that_an_idle_client_did_not_use_admits_nothing_once_the_room_is_gone() {
+        let mut flow = Flow::new(Limits::default());
+        assert!(!flow.may_read(at(0), A, 0, 0, 0));
+        assert_eq!(flow.resume(at(1), MIB), Some(A));
+        // Its socket turns out to be empty.
+        assert!(flow.may_read(at(1), A, 0, 0, MIB));
+        assert!(!flow.may_read(at(60_000), A, 0, 0, 0));
+        assert_eq!(flow.resume(at(60_001), MIB), Some(A));
     }
 
     #[test]
