@@ -49,7 +49,8 @@ impl PgCopy {
     }
 
     /// The part of activation that primary and replicas share.
-    pub(crate) fn activate_self(&mut self) {
+    pub(crate) fn activate_self(&mut self, env: &Env) {
+        self.await_resends(env.now.mono);
         self.dirty.info = true;
         self.dirty.big = true;
         self.info.last_complete = self.complete_to();
@@ -114,8 +115,8 @@ impl Primary {
         self.given_up = GivenUp::of_log(&pg.log);
         pg.contexts.set_limit(env.cfg.contexts_of_pg());
         self.need_up_thru = false;
-        pg.activate_self();
         pg.expect_resends(env.now.mono);
+        pg.activate_self(env);
         pg.last_update_ondisk = pg.info.last_update;
         pg.then.push(OnCommit::Activated { reset: pg.last_peering_reset, activation });
 

@@ -13,11 +13,11 @@ use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::replica::Replica;
 
-/// How long after an activation a primary expects the resends.
+/// How long after a PG serves again it expects the resends.
 const RESENDS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Clients send all unanswered writes again in a new interval. These can be more than `osd_pg_log_dups_tracked`, since an OSD
-/// admits more than Ceph's does, so the primary remembers that many more for a while.
+/// admits more than Ceph's does, so the members remember that many more for a while.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ExtraDups {
     /// The newest write that is known to have committed in an earlier interval.
@@ -39,11 +39,18 @@ impl PgCopy {
         self.extra_dups.committed = self.extra_dups.committed.max(committed);
     }
 
-    /// We activate as the primary.
+    /// Notes the writes that may be unanswered. After a restart, these are all in the log.
     pub(crate) fn expect_resends(&mut self, now: Duration) {
         let unanswered = self.log.after(self.extra_dups.committed).len() + self.waiting.iter().count();
         self.extra_dups.count = unanswered.max(self.extra_dups.count_at(now));
-        self.extra_dups.until = now + RESENDS_WITHIN;
+        self.extra_dups.until = Duration::MAX;
+    }
+
+    /// We activate. If the PG can serve, clients will send their writes again soon.
+    pub(crate) fn await_resends(&mut self, now: Duration) {
+        if self.enough_members() && !self.is_premerge() {
+            self.extra_dups.until = self.extra_dups.until.min(now + RESENDS_WITHIN);
+        }
     }
 
     pub(crate) fn trim_log(&mut self, env: &Env, to: EVersion) {

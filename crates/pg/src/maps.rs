@@ -94,6 +94,9 @@ impl Pg {
         self.pg.release_scrub_waiters();
         self.interrupt_ops(env, same_primary && leads);
         self.pg.forget_committed();
+        if matches!(&self.role, Role::Replica(r) if r.is_active()) {
+            self.pg.expect_resends(env.now.mono);
+        }
         if was_primary || leads {
             env.out.push(PgOutput::PgTempDone);
             env.out.push(PgOutput::MergeOff);

@@ -256,7 +256,7 @@ impl Replica {
         self.phase = Phase::Activating;
         self.send_notify = false;
         pg.entered(env, self.state_name());
-        pg.activate_self();
+        pg.activate_self(env);
         pg.then.push(OnCommit::Activated { reset: pg.last_peering_reset, activation });
     }
 
