@@ -600,6 +600,12 @@ impl Primary {
     /// Removes watches from their objects' infos; those that cannot be written now are tried again. One write for each
     /// object, since each write stores the whole list of watchers.
     fn remove_watches(&mut self, pg: &mut PgCopy, env: &mut Env, expired: &[Expired]) {
+        // A removal needs less room than the write behind which a ping may wait.
+        let (alive, expired): (Vec<_>, Vec<_>) = expired.iter().cloned().partition(|watch| {
+            let (_, client) = watch.watch;
+            pg.waiting.for_room.iter().any(|op| op.reqid.name == client && op.is_watch() && op.head() == watch.soid)
+        });
+        alive.iter().for_each(|watch| pg.watches.retry_expiry(env.now, watch));
         for expired in expired.chunk_by(|a, b| a.soid == b.soid) {
             let mut is_written = false;
             let remove = |op_env: &mut OpEnv| ops::remove_watches(op_env, expired).inspect(|_| is_written = true);
