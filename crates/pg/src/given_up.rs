@@ -5,7 +5,7 @@
 //! leaves that to the operator.
 //!
 //! Invariants:
-//! - Until a family is corrected, clients neither write to it nor read its snapshots.
+//! - Until a family is corrected, clients neither write to it nor read its snapshots, and recovery does not rely on its overlaps.
 //! - While corrections are pending, the PG neither scrubs nor trims snapshots, and keeps its log: that tells the next primary
 //!   of them, and which objects are gone for good.
 
@@ -60,6 +60,11 @@ impl GivenUp {
 
     pub fn contains(&self, head: &HObject) -> bool {
         self.pending.contains(head) || self.unreadable.contains(head)
+    }
+
+    /// A reverted head has the overlaps of its time, and an operator may have replaced the data of a clone since.
+    pub fn trusts_overlaps(&self, member: &HObject) -> bool {
+        !self.contains(&member.head())
     }
 
     pub fn has_pending(&self) -> bool {

@@ -204,7 +204,8 @@ impl Primary {
             // A target of backfill has got most of them just now, and whole clones could fill its disk.
             false => !pg.has_scrub_errors() || self.backfill_targets.contains(&osd),
         };
-        let has = |clone: &HObject| self.has_clone(osd, clone) && is_intact(clone);
+        let has =
+            |clone: &HObject| self.has_clone(osd, clone) && is_intact(clone) && self.given_up.trusts_overlaps(clone);
         match subsets(env, family, &info.soid, info.size, has) {
             Some(Subsets { data, clones }) => ObjectRecoveryInfo { copy_subset: data, clone_subset: clones, ..info },
             None => info,
