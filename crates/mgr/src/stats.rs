@@ -75,7 +75,13 @@ impl PgMap {
                 k.state == 0 || (stat.reported_epoch, stat.reported_seq) > (k.reported_epoch, k.reported_seq)
             });
             if is_newer {
-                self.pgs.insert(*id, stat.clone());
+                let mut stat = stat.clone();
+                // As in `note_merges`, which a new manager has missed.
+                let merge = map.pool(id.pool).map(|pool| &pool.last_pg_merge_meta);
+                if merge.is_some_and(|m| stat.reported_epoch < m.ready_epoch && m.source_pgid.parent() == Some(*id)) {
+                    stat.purged_snaps = IntervalSet::default();
+                }
+                self.pgs.insert(*id, stat);
             }
         }
     }
@@ -314,6 +320,17 @@ mod tests {
         assert_eq!(purged(&pgs), 0);
         report(&mut pgs, &after, 5, 0, &[(3, 1)]);
         assert_eq!(purged(&pgs), 0, "a late report from before the merge");
+        report(&mut pgs, &after, 6, 0, &[(3, 1)]);
+        assert_eq!(purged(&pgs), 1);
+
+        // A new manager has not seen the merge.
+        let last_pg_merge_meta =
+            types::pool::PgMergeMeta { source_pgid: PgId::new(1, 1), ready_epoch: 6, ..Default::default() };
+        let (mut pgs, mut after) = (PgMap::default(), after);
+        after.pools.insert(1, types::PgPool { pg_num: 1, last_pg_merge_meta, ..types::PgPool::default() }.into());
+        pgs.follow(now, &after);
+        report(&mut pgs, &after, 5, 0, &[(3, 1)]);
+        assert_eq!(purged(&pgs), 0);
         report(&mut pgs, &after, 6, 0, &[(3, 1)]);
         assert_eq!(purged(&pgs), 1);
     }
