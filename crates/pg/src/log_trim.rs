@@ -30,6 +30,11 @@ impl ExtraDups {
     fn count_at(&self, now: Duration) -> usize {
         if now < self.until { self.count } else { 0 }
     }
+
+    /// Takes over those of a PG that is merged into this one.
+    pub fn merge(&mut self, other: Self, now: Duration) {
+        (self.count, self.until) = (self.count_at(now).max(other.count_at(now)), Duration::MAX);
+    }
 }
 
 impl PgCopy {
@@ -53,8 +58,13 @@ impl PgCopy {
         }
     }
 
+    /// For how many writes a request is remembered now.
+    pub(crate) fn dups_tracked(&self, env: &Env) -> usize {
+        env.cfg.pg_log_dups_tracked.saturating_add(self.extra_dups.count_at(env.now.mono))
+    }
+
     pub(crate) fn trim_log(&mut self, env: &Env, to: EVersion) {
-        self.log.trim(to, env.cfg.pg_log_dups_tracked.saturating_add(self.extra_dups.count_at(env.now.mono)));
+        self.log.trim(to, self.dups_tracked(env));
     }
 }
 

@@ -61,6 +61,7 @@ impl PgCopy {
                 self.info.history = source.info.history;
             }
             self.leases.split_from(&source.leases);
+            self.extra_dups.merge(source.extra_dups, env.now.mono);
             logs.push(source.log);
         }
         if !was_here && (is_about_us || self.info.history.epoch_created == 0) {
@@ -73,7 +74,7 @@ impl PgCopy {
             // What is missing here may not have been trimmed.
             self.info.purged_snaps = IntervalSet::new();
         }
-        self.log.absorb(logs, self.info.last_update, env.cfg.pg_log_dups_tracked);
+        self.log.absorb(logs, self.info.last_update, self.dups_tracked(env));
         self.missing.clear();
         persist::write_purged(self.id, &self.recently_purged, &mut self.txn);
         self.dirty = Dirty { info: true, big: true, ..self.dirty };

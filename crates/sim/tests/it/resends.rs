@@ -5,15 +5,15 @@ use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
 use sim::{Cluster, Plan, PoolPlan};
 
-/// Two OSDs and one PG, which remembers 40 requests. Also returns its primary.
-fn forgetful_cluster(min_size: usize) -> (Cluster, usize) {
+/// Two OSDs with PGs that remember 40 requests. Also returns a primary.
+fn forgetful_cluster(min_size: usize, pg_num: u32) -> (Cluster, usize) {
     let mut plan = Plan { osds: 2, ..Plan::default() };
     let short = ["osd_min_pg_log_entries", "osd_max_pg_log_entries", "osd_pg_log_trim_min"].map(|name| (name, "2"));
     let options = short.into_iter().chain([("osd_pg_log_dups_tracked", "40")]);
     plan.options.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let mut c = Cluster::new(1, &plan);
     c.wait_up(2);
-    c.create_pool_as(&PoolPlan { size: 2, min_size, pg_num: 1 });
+    c.create_pool_as(&PoolPlan { size: 2, min_size, pg_num });
     c.wait_clean();
     let leads = |n: &usize| c.world.osd(c.osds[*n]).unwrap().pgs().any(|pg| pg.is_primary());
     let primary = (0..2).find(leads).unwrap();
@@ -35,7 +35,7 @@ fn read(c: &mut Cluster) -> Bytes {
 
 #[test]
 fn more_appends_in_flight_than_a_pg_remembers_are_not_forgotten_when_it_peers() {
-    let (mut c, primary) = forgetful_cluster(1);
+    let (mut c, primary) = forgetful_cluster(1, 1);
     c.world.power_loss(c.osds[1 - primary]);
     for _ in 0..100 {
         append(&mut c, "x");
@@ -52,7 +52,7 @@ fn more_appends_in_flight_than_a_pg_remembers_are_not_forgotten_when_it_peers() 
 
 #[test]
 fn appends_that_wait_for_an_unfound_object_are_not_forgotten() {
-    let (mut c, primary) = forgetful_cluster(2);
+    let (mut c, primary) = forgetful_cluster(2, 1);
     append(&mut c, "1");
     c.run(1);
     c.command(&json!({"prefix": "osd set", "key": "norecover"}));
@@ -77,4 +77,29 @@ fn appends_that_wait_for_an_unfound_object_are_not_forgotten() {
     c.command(&json!({"prefix": "osd unset", "key": "norecover"}));
     c.settle();
     assert_eq!(read(&mut c), "123");
+}
+
+#[test]
+fn nor_are_those_that_were_in_flight_before_a_merge() {
+    let (mut c, _) = forgetful_cluster(2, 2);
+    c.command(&json!({"prefix": "osd pool set", "pool": "data", "var": "pgp_num", "val": "1"}));
+    c.run(30);
+    c.wait_clean();
+    let leads = |n: &usize| c.world.osd(c.osds[*n]).unwrap().pgs().any(|pg| pg.is_primary());
+    let replica = 1 - (0..2).find(leads).unwrap();
+    c.world.power_loss(c.osds[replica]);
+    for _ in 0..100 {
+        append(&mut c, "x");
+    }
+    c.run(1);
+    c.world.cut(&[c.operator], &c.osds.clone());
+    c.run(30);
+    c.set_pg_num(1);
+    c.start_osd(replica);
+    c.wait_pg_num();
+    c.more_writes(1);
+    c.load(false);
+    c.heal();
+    c.run(30);
+    assert_eq!(read(&mut c).len(), 100);
 }
