@@ -72,8 +72,6 @@ impl PgCopy {
         let mut clones: BTreeMap<SnapId, (u64, Vec<SnapId>)> =
             kept.map(|(clone, size)| (*clone, (*size, old_snaps(*clone)))).collect();
         let (mut guessed, mut to_index) = (Vec::new(), Vec::new());
-        let reverted_to = self.log.newest(head).filter(|e| e.is_lost_revert()).map(|e| e.rare().reverting_to);
-        let mut has_newer_clone = false;
         for clone in self.stored_clones(store, head)? {
             let indexed: Vec<SnapId> = self.snap_map.current(store, &clone)?.into_iter().rev().collect();
             let listed = old.clone_snaps.get(&clone.snap);
@@ -86,9 +84,7 @@ impl PgCopy {
             if snaps != indexed || listed.is_some_and(|listed| *listed != snaps) {
                 to_index.push(clone.clone());
             }
-            let ObjectInfo { size, version, .. } = self.required_info(store, &clone)?;
-            has_newer_clone |= reverted_to.is_some_and(|head_version| version > head_version);
-            clones.insert(clone.snap, (size, snaps));
+            clones.insert(clone.snap, (self.required_info(store, &clone)?.size, snaps));
         }
         let newest = clones.keys().next_back().copied().unwrap_or(0);
         let mut snapset = SnapSet { seq: old.seq.max(newest), ..SnapSet::default() };
@@ -98,7 +94,7 @@ impl PgCopy {
             snapset.clone_overlap.insert(clone, Arc::default());
             snapset.clone_snaps.insert(clone, snaps);
         }
-        let overlaps_hold = !has_newer_clone || old.clone_overlap.values().all(|overlap| overlap.is_empty());
+        let overlaps_hold = !trusts_old || old.clone_overlap.values().all(|overlap| overlap.is_empty());
         let is_unchanged = snapset.clone_snaps == old.clone_snaps && to_index.is_empty() && overlaps_hold;
         Ok(RebuiltSnapset { head: info, snapset, is_unchanged, guessed, to_index })
     }

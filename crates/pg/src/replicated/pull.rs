@@ -54,9 +54,9 @@ impl Primary {
         };
         let info = match reuse {
             Reuse::Anything | Reuse::ExceptHead => {
-                let may_use =
-                    |member: &HObject| !pg.has_scrub_errors() && (member.is_snap() || reuse == Reuse::Anything);
-                let mut info = pg.with_local_clones(env, whole, |m| may_use(m) && self.given_up.trusts_overlaps(m));
+                let is_trusted = !pg.has_scrub_errors() && self.given_up.trusts_overlaps(soid);
+                let may_use = |member: &HObject| is_trusted && (member.is_snap() || reuse == Reuse::Anything);
+                let mut info = pg.with_local_clones(env, whole, may_use);
                 let source = if pg.is_acting(from) { Some(&pg.info) } else { self.peers.info.get(&from) };
                 pg.offer_relatives(env, &mut info, source.map_or(EVersion::ZERO, |info| info.last_update), may_use);
                 // Older versions would send each range in a piece of its own.
