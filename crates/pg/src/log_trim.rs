@@ -31,6 +31,11 @@ impl ExtraDups {
         if now < self.until { self.count } else { 0 }
     }
 
+    /// A request is logged again, which must not displace one whose resend is still to come.
+    pub fn note_renewal(&mut self) {
+        self.count += 1;
+    }
+
     /// Takes over those of a PG that is merged into this one.
     pub fn merge(&mut self, other: Self, now: Duration) {
         (self.count, self.until) = (self.count_at(now).max(other.count_at(now)), Duration::MAX);
@@ -46,7 +51,10 @@ impl PgCopy {
 
     /// Notes the writes that may be unanswered. After a restart, these are all in the log.
     pub(crate) fn expect_resends(&mut self, now: Duration) {
-        let unanswered = self.log.after(self.extra_dups.committed).len() + self.waiting.iter().count();
+        // Not their number: a split leaves gaps between the versions.
+        let oldest = self.log.after(self.extra_dups.committed).next().map(|entry| entry.version.version);
+        let logged = oldest.map_or(0, |oldest| (self.log.head.version + 1).saturating_sub(oldest));
+        let unanswered = logged as usize + self.waiting.iter().count();
         self.extra_dups.count = unanswered.max(self.extra_dups.count_at(now));
         self.extra_dups.until = Duration::MAX;
     }

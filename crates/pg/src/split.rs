@@ -91,7 +91,7 @@ impl PgCopy {
         let mut child = Self::new(id, env, info);
         (child.log, child.stored_up_to) = (log, self.stored_up_to);
         child.missing = self.missing.split_off(belongs);
-        child.past = self.past.clone();
+        (child.past, child.extra_dups) = (self.past.clone(), self.extra_dups);
         child.recently_purged = self.recently_purged.clone();
         persist::write_purged(id, &child.recently_purged, &mut child.txn);
         child.info.last_complete = child.complete_to();

@@ -25,14 +25,20 @@ pub(crate) struct Unanswered {
     requests: BTreeMap<OsdReqId, (HObject, EVersion)>,
     /// The number of the PG's write after which they are logged again.
     renew_at: Version,
+    /// These were old already when they came, and are logged again at once, without the others.
+    overdue: Vec<OsdReqId>,
 }
 
 impl Unanswered {
-    fn follow(&mut self, env: &Env, reqid: OsdReqId, awaited: HObject, logged_at: EVersion) {
+    fn follow(&mut self, pg: &PgCopy, env: &Env, reqid: OsdReqId, awaited: HObject, logged_at: EVersion) {
         if let Some((soid, _)) = self.requests.get_mut(&reqid) {
             *soid = awaited;
         } else if self.requests.len() < period(env) {
-            let due = logged_at.version + period(env) as u64;
+            let mut due = logged_at.version + period(env) as u64;
+            if due <= pg.log.head.version {
+                self.overdue.push(reqid);
+                due = pg.log.head.version + period(env) as u64;
+            }
             self.renew_at = if self.requests.is_empty() { due } else { due.min(self.renew_at) };
             self.requests.insert(reqid, (awaited, logged_at));
         }
@@ -58,7 +64,7 @@ impl Primary {
             self.unanswered.requests.remove(&op.reqid);
             return pg.answer_again(env, op, Recorded { version, ..recorded });
         };
-        self.unanswered.follow(env, op.reqid, soid.clone(), recorded.version);
+        self.unanswered.follow(pg, env, op.reqid, soid.clone(), recorded.version);
         self.wait_for_object(pg, env, op, soid);
     }
 
@@ -68,7 +74,7 @@ impl Primary {
             && self.serves(pg)
             && self.is_unrecovered(pg, &head)
         {
-            self.unanswered.follow(env, reqid, head, recorded.version);
+            self.unanswered.follow(pg, env, reqid, head, recorded.version);
         }
     }
 
@@ -97,28 +103,37 @@ impl Primary {
 
     /// Logs the results of the requests that still wait, if that is due.
     pub(crate) fn renew_unanswered(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        if self.unanswered.requests.is_empty() || pg.log.head.version < self.unanswered.renew_at || !self.serves(pg) {
+        if self.unanswered.requests.is_empty() || !self.serves(pg) {
             return;
         }
-        for (reqid, (soid, first)) in std::mem::take(&mut self.unanswered.requests) {
-            let Some(recorded) = pg.log.request(&reqid).filter(|_| self.is_unrecovered(pg, &soid)) else { continue };
-            let entry = LogEntry {
-                // The only kind that changes no object.
-                op: LogOp::Error,
-                soid: soid.clone(),
-                version: pg.next_version(),
-                reqid,
-                user_version: recorded.user_version,
-                return_code: recorded.return_code,
-                rare: RareOfEntry { op_returns: recorded.op_returns, ..RareOfEntry::default() }.boxed(),
-                mod_desc: ObjectModDesc::unrollbackable(),
-                ..LogEntry::default()
-            };
-            let (txn, stats) = (Transaction::new(), ObjectStatSum::default());
-            let ws = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
-            self.submit_write(pg, env, None, reqid, ws);
-            self.unanswered.requests.insert(reqid, (soid, first));
+        let overdue = std::mem::take(&mut self.unanswered.overdue);
+        if pg.log.head.version < self.unanswered.renew_at {
+            return overdue.into_iter().for_each(|reqid| self.renew(pg, env, reqid));
         }
+        let all: Vec<OsdReqId> = self.unanswered.requests.keys().copied().collect();
+        all.into_iter().for_each(|reqid| self.renew(pg, env, reqid));
         self.unanswered.renew_at = pg.log.head.version + period(env) as u64;
+    }
+
+    fn renew(&mut self, pg: &mut PgCopy, env: &mut Env, reqid: OsdReqId) {
+        let Some((soid, first)) = self.unanswered.requests.remove(&reqid) else { return };
+        let Some(recorded) = pg.log.request(&reqid).filter(|_| self.is_unrecovered(pg, &soid)) else { return };
+        let entry = LogEntry {
+            // The only kind that changes no object.
+            op: LogOp::Error,
+            soid: soid.clone(),
+            version: pg.next_version(),
+            reqid,
+            user_version: recorded.user_version,
+            return_code: recorded.return_code,
+            rare: RareOfEntry { op_returns: recorded.op_returns, ..RareOfEntry::default() }.boxed(),
+            mod_desc: ObjectModDesc::unrollbackable(),
+            ..LogEntry::default()
+        };
+        let (txn, stats) = (Transaction::new(), ObjectStatSum::default());
+        let ws = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
+        pg.extra_dups.note_renewal();
+        self.submit_write(pg, env, None, reqid, ws);
+        self.unanswered.requests.insert(reqid, (soid, first));
     }
 }

@@ -29,7 +29,11 @@ fn append(c: &mut Cluster, text: &'static str) -> u64 {
 }
 
 fn read(c: &mut Cluster) -> Bytes {
-    let Reply::Op(reply) = c.ask(Request::Op(Box::new(object(c).read(0, 0)))) else { panic!("no read") };
+    read_object(c, object(c))
+}
+
+fn read_object(c: &mut Cluster, object: ObjectOp) -> Bytes {
+    let Reply::Op(reply) = c.ask(Request::Op(Box::new(object.read(0, 0)))) else { panic!("no read") };
     reply.data(0)
 }
 
@@ -102,4 +106,45 @@ fn nor_are_those_that_were_in_flight_before_a_merge() {
     c.heal();
     c.run(30);
     assert_eq!(read(&mut c).len(), 100);
+}
+
+#[test]
+fn nor_are_those_that_wait_for_recovery_displaced_by_the_renewals_of_others() {
+    let (mut c, primary) = forgetful_cluster(2, 1);
+    c.command(&json!({"prefix": "osd set", "key": "norecover"}));
+    c.kill_osd(1 - primary);
+    for _ in 0..100 {
+        append(&mut c, "x");
+    }
+    c.run(10);
+    // The primary has then forgotten the originals, and gets the resends one by one.
+    c.world.cut(&[c.operator], &c.osds.clone());
+    c.kill_osd(primary);
+    c.start_all();
+    c.run(30);
+    c.heal();
+    c.run(10);
+    c.command(&json!({"prefix": "osd unset", "key": "norecover"}));
+    c.run(10);
+    assert_eq!(read(&mut c).len(), 100);
+}
+
+#[test]
+fn nor_are_those_that_were_in_flight_before_a_split() {
+    let (mut c, primary) = forgetful_cluster(2, 1);
+    let objects = ["a", "b", "c", "d", "e", "f", "g", "h"].map(|name| ObjectOp { oid: name.into(), ..object(&c) });
+    c.world.power_loss(c.osds[1 - primary]);
+    for op in objects.iter().flat_map(|object| std::iter::repeat_n(object, 30)) {
+        c.post(Request::Op(Box::new(op.clone().append(Bytes::from("x")))));
+    }
+    c.run(1);
+    c.world.cut(&[c.operator], &c.osds.clone());
+    c.set_pg_num(4);
+    c.start_osd(1 - primary);
+    c.wait_pg_num();
+    c.more_writes(1);
+    c.load(false);
+    c.heal();
+    c.run(30);
+    assert_eq!(objects.map(|object| read_object(&mut c, object).len()), [30; 8]);
 }
