@@ -461,7 +461,6 @@ impl Image {
         if !std::mem::take(&mut state.is_owned) {
             return;
         }
-        owner.is_owner.store(false, Ordering::Release);
         let watch = owner.locked_as.load(Ordering::Acquire);
         // If this fails, the next client breaks the lock.
         if state.map.take().is_some() {
@@ -472,6 +471,8 @@ impl Image {
             // Do this before our own writes continue, because they would acquire the lock again at once.
             owner.update(|news| news.reserved_until = Some(Instant::now() + RESERVATION));
         }
+        // Not earlier: a thread that acquires the lock meanwhile would find it ours, and we would then unlock it.
+        owner.is_owner.store(false, Ordering::Release);
         drop(state);
         let _ = self.meta.notify(&self.header_object(), Message::ReleasedLock(self.client_id(watch)).encode());
     }
@@ -545,7 +546,7 @@ fn listen(image: &Weak<Image>, events: &Receiver<Event>) {
 }
 
 /// The client that owns the exclusive lock; EROFS if the image has an advisory lock.
-fn writer(pool: &Pool, oid: &str) -> Result<Option<Locker>> {
+pub(crate) fn writer(pool: &Pool, oid: &str) -> Result<Option<Locker>> {
     let lockers = lock::info(pool, oid)?;
     let Some(locker) = lockers.list.first() else { return Ok(None) };
     let is_writers = lockers.tag == WRITERS_TAG && !lockers.is_shared && lock::watch_of(&locker.cookie).is_some();

@@ -88,3 +88,24 @@ fn an_image_whose_data_pool_is_gone_cannot_be_read_but_removed() {
     assert_eq!(remove(&pool, "disk", &quiet), Ok(()));
     assert_eq!(directory::trash(&pool).map(|trash| trash.len()), Ok(0));
 }
+
+#[test]
+fn a_thread_that_asks_for_the_lock_while_it_is_released_does_not_take_it_for_granted() {
+    let fake = Arc::new(Fake::default());
+    let id = create(&fake.pool(10), "disk", 2 * OBJECT, &small()).expect("created");
+    let [first, second] = [10, 11].map(|client| Writer::open(&fake.pool(client), "disk").expect("open"));
+    first.write(0, &DATA).expect("written");
+    let (releases, is_releasing) = channel();
+    fake.before_write_to(&crate::object_map::map_object(&id, types::SNAP_HEAD), move || {
+        releases.send(()).expect("it waits");
+        std::thread::sleep(Duration::from_millis(200));
+    });
+    std::thread::scope(|scope| {
+        let first = &first;
+        scope.spawn(move || is_releasing.recv().map(|()| first.acquire()));
+        second.write(OBJECT, &DATA).expect("written");
+    });
+    first.write(0, &DATA).expect("written");
+    let locker = crate::owner::writer(&fake.pool(12), &object_name(&id)).expect("readable");
+    assert_eq!(locker.map(|locker| locker.who.num), Some(10));
+}
