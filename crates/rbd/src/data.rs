@@ -309,7 +309,7 @@ impl Image {
     }
 
     /// Updates the object maps of all snapshots, because the object will exist there, too: as changed in the oldest,
-    /// and as unchanged in the others.
+    /// and as unchanged in the others. Those in which it exists already keep their state.
     fn set_state_in_snaps(&self, state: &State, no: u64) -> Result<()> {
         if state.map.is_none() {
             return Ok(());
@@ -319,7 +319,7 @@ impl Image {
         oldest_first.sort_unstable();
         for (n, snap) in oldest_first.into_iter().enumerate() {
             let new = if n > 0 && fast_diff { state::EXISTS_CLEAN } else { state::EXISTS };
-            match object_map::change(&self.meta, &self.id, snap, no..no + 1, new, None) {
+            match object_map::change(&self.meta, &self.id, snap, no..no + 1, new, Some(state::NONEXISTENT)) {
                 // The image was smaller at that time, or had no map.
                 Ok(()) | Err(ENOENT | types::errno::ERANGE) => {}
                 failed => return failed,

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cls::rbd::BitVector;
 use denc::{ByteStr, to_bytes};
 use sorted::SortedMap;
 use types::errno::{EEXIST, EINVAL, ENOENT};
 
 use crate::clone::metadata;
 use crate::directory::{CHILDREN, DIRECTORY, TRASH};
+use crate::header::Header;
+use crate::object_map::{map_object, state};
 use crate::testing::Fake;
 use crate::tests::{OBJECT, Random, contents, small};
 use crate::{CloneOptions, Image, Pool, Quiesce, Result, Snap, Writer, clone, create, quiet, remove};
@@ -176,6 +179,58 @@ fn a_new_snapshot_completes_the_removal_of_another_one() {
         image.snap_create("three", Quiesce::Skip).expect("a snapshot");
         let header = image.header().expect("its header");
         assert!(header.snaps.values().all(Snap::is_users), "after {writes} writes: {:?}", header.snaps);
+    }
+}
+
+#[test]
+fn the_changes_of_a_removed_snapshot_pass_the_next_one_if_that_is_half_removed() {
+    for writes in 0..12 {
+        let fake = Arc::new(Fake::default());
+        let pool = fake.pool(10);
+        let id = create(&pool, "disk", SIZE, &small()).expect("created");
+        let image = Writer::open(&pool, "disk").expect("open");
+        for snap in ["base", "changed", "half", "last"] {
+            if matches!(snap, "base" | "changed") {
+                image.write(0, &Bytes::from(snap)).expect("written");
+            }
+            image.snap_create(snap, Quiesce::Skip).expect("a snapshot");
+        }
+        drop(image);
+        fake.kill_after(VICTIM, writes);
+        let _ = Writer::open(&fake.pool(VICTIM), "disk").and_then(|victim| victim.snap_remove("half"));
+        fake.kill(VICTIM);
+        let image = Writer::open(&pool, "disk").expect("open");
+        image.snap_remove("changed").expect("removed");
+        let _ = image.snap_remove("half");
+        assert_eq!(state_in_snap(&pool, &id, "last", 0), state::EXISTS, "after {writes} writes");
+    }
+}
+
+fn state_in_snap(pool: &Pool, id: &str, snap: &str, no: u64) -> u8 {
+    let snap = Header::read(pool, id).expect("a header").snap_named(snap).expect("a snapshot").id;
+    pool.ask::<BitVector>(&map_object(id, snap), "rbd", "object_map_load", &[]).expect("a map").get(no)
+}
+
+#[test]
+fn a_clone_that_is_shrunk_again_keeps_the_changes_in_its_snapshots_maps() {
+    for writes in 0..12 {
+        let fake = Arc::new(Fake::default());
+        let pool = fake.pool(10);
+        create(&pool, "parent", 2 * OBJECT, &small()).expect("created");
+        let parent = Writer::open(&pool, "parent").expect("open");
+        parent.write(OBJECT, &Bytes::from("parent")).expect("written");
+        parent.snap_create("s", Quiesce::Skip).expect("a snapshot");
+        let id = clone(&parent, "s", &pool, "disk", &CloneOptions::default()).expect("a clone");
+        let victim = Writer::open(&fake.pool(VICTIM), "disk").expect("open");
+        for snap in ["one", "two"] {
+            victim.write(OBJECT, &Bytes::from(snap)).expect("written");
+            victim.snap_create(snap, Quiesce::Skip).expect("a snapshot");
+        }
+        fake.kill_after(VICTIM, writes);
+        let _ = victim.resize(OBJECT, true, &quiet);
+        fake.kill(VICTIM);
+        Writer::open(&pool, "disk").and_then(|image| image.resize(OBJECT, true, &quiet)).expect("shrunk");
+        assert_eq!(state_in_snap(&pool, &id, "two", 1), state::EXISTS, "after {writes} writes");
     }
 }
 

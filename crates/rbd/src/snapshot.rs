@@ -226,21 +226,25 @@ impl Image {
     fn drop_snap_map(&self, state: &State, snap: &Snap) -> Result<()> {
         let oid = map_object(&self.id, snap.id);
         if state.header.has(features::FAST_DIFF) {
-            let next = state.header.snaps.range(snap.id + 1..).next().map_or(SNAP_HEAD, |(id, _)| *id);
             let map = match self.meta.ask::<BitVector>(&oid, "rbd", "object_map_load", &[]) {
                 Err(ENOENT) => return Ok(()),
                 map => map.ok().filter(|_| snap.flags & flag::OBJECT_MAP_INVALID == 0),
             };
-            let merged = map.map(|map| {
-                let mut op = self.meta.object(map_object(&self.id, next));
-                if next == SNAP_HEAD {
-                    op = op.call("lock", "assert_locked", &lock::assertion(), false);
+            for next in state.header.snaps.range(snap.id + 1..).map(|(id, _)| *id).chain([SNAP_HEAD]) {
+                let merged = map.as_ref().map(|map| {
+                    let mut op = self.meta.object(map_object(&self.id, next));
+                    if next == SNAP_HEAD {
+                        op = op.call("lock", "assert_locked", &lock::assertion(), false);
+                    }
+                    self.meta.run(op.call("rbd", "object_map_snap_remove", &to_bytes(map, 0), true))
+                });
+                match merged {
+                    // A client was killed while it made or removed that snapshot.
+                    Some(Err(ENOENT)) => continue,
+                    Some(Ok(_)) => {}
+                    Some(Err(_)) | None => object_map::invalidate(&self.meta, &self.id, next)?,
                 }
-                let op = op.call("rbd", "object_map_snap_remove", &to_bytes(&map, 0), true);
-                self.meta.run(op).map(drop).or_else(missing_is_fine)
-            });
-            if merged != Some(Ok(())) {
-                object_map::invalidate(&self.meta, &self.id, next)?;
+                break;
             }
         }
         self.meta.run(self.meta.object(oid).remove()).map(drop).or_else(missing_is_fine)
