@@ -14,10 +14,10 @@ use types::{EVersion, Epoch, HObject, LogEntry, ObjectStatSum, OsdId, PastInterv
 
 use crate::backoff::Backoffs;
 use crate::env::Env;
+use crate::extra_dups::ExtraDups;
 use crate::interval::{UpActing, members};
 use crate::lease::Leases;
 use crate::log::PgLog;
-use crate::log_trim::ExtraDups;
 use crate::lost_writes::Confirmed;
 use crate::missing::Missing;
 use crate::object::ObjectContexts;

@@ -231,6 +231,8 @@ pub struct PgConfig {
     pub pg_log_trim_min: usize,
     pub pg_log_trim_max: usize,
     pub pg_log_dups_tracked: usize,
+    /// A busy PG remembers up to so many times as many requests. Not an option.
+    pub busy_dups_factor: usize,
     /// By how many entries a log may grow while objects that were given up wait for recovery. That can take
     /// days. Not an option; tests lower it.
     pub pg_log_extra_max: usize,
@@ -307,6 +309,7 @@ impl PgConfig {
             pg_log_trim_min: count("osd_pg_log_trim_min"),
             pg_log_trim_max: count("osd_pg_log_trim_max"),
             pg_log_dups_tracked: count("osd_pg_log_dups_tracked"),
+            busy_dups_factor: 5,
             pg_log_extra_max: 20_000,
             pg_object_context_cache_count: count("osd_pg_object_context_cache_count"),
             pgs,

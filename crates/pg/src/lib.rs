@@ -38,6 +38,7 @@ mod create;
 mod decoded_snapsets;
 mod env;
 pub mod export_import;
+mod extra_dups;
 mod given_up;
 pub mod injected_bugs;
 mod inspect;

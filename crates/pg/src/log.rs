@@ -224,15 +224,16 @@ impl PgLog {
     /// Takes over request ids from another copy's dups (Ceph: `merge_log_dups`).
     pub fn merge_dups(&mut self, theirs: &[LogDup]) {
         let mut all = self.dups.take_all();
+        let ours = all.len();
         for d in theirs {
-            if d.version <= self.tail
-                && let Err(at) = all.binary_search_by_key(&dup_id(d), dup_id)
-            {
+            if d.version <= self.tail && all[..ours].binary_search_by_key(&dup_id(d), dup_id).is_err() {
                 self.changed_dups.push(dup_id(d));
                 self.index_older_request(d.reqid, d.version);
-                all.insert(at, d.clone());
+                all.push(d.clone());
             }
         }
+        all.sort_by_key(dup_id);
+        all.dedup_by_key(|d| dup_id(d));
         self.dups = all.into();
         self.drop_overlapping_dups();
     }

@@ -2,8 +2,6 @@
 //!
 //! Writes trim it. But the share shrinks when the OSD gets more PGs, so unlike in Ceph, a clean PG also trims without a write.
 
-use std::time::Duration;
-
 use messages::MOSDPGTrim;
 use types::{EVersion, OsdId};
 
@@ -12,69 +10,6 @@ use crate::env::{Env, PgConfig};
 use crate::pg::Pg;
 use crate::primary::Primary;
 use crate::replica::Replica;
-
-/// How long after a PG serves again it expects the resends.
-const RESENDS_WITHIN: Duration = Duration::from_secs(60);
-
-/// Clients send all unanswered writes again in a new interval. These can be more than `osd_pg_log_dups_tracked`, since an OSD
-/// admits more than Ceph's does, so the members remember that many more for a while.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct ExtraDups {
-    /// The newest write that is known to have committed in an earlier interval.
-    committed: EVersion,
-    count: usize,
-    until: Duration,
-}
-
-impl ExtraDups {
-    fn count_at(&self, now: Duration) -> usize {
-        if now < self.until { self.count } else { 0 }
-    }
-
-    /// A request is logged again, which must not displace one whose resend is still to come.
-    pub fn note_renewal(&mut self) {
-        self.count += 1;
-    }
-
-    /// Takes over those of a PG that is merged into this one.
-    pub fn merge(&mut self, other: Self, now: Duration) {
-        (self.count, self.until) = (self.count_at(now).max(other.count_at(now)), Duration::MAX);
-    }
-}
-
-impl PgCopy {
-    /// An interval has ended.
-    pub(crate) fn forget_committed(&mut self) {
-        let committed = std::mem::take(&mut self.last_update_ondisk);
-        self.extra_dups.committed = self.extra_dups.committed.max(committed);
-    }
-
-    /// Notes the writes that may be unanswered. After a restart, these are all in the log.
-    pub(crate) fn expect_resends(&mut self, now: Duration) {
-        // Not their number: a split leaves gaps between the versions.
-        let oldest = self.log.after(self.extra_dups.committed).next().map(|entry| entry.version.version);
-        let logged = oldest.map_or(0, |oldest| (self.log.head.version + 1).saturating_sub(oldest));
-        let unanswered = logged as usize + self.waiting.iter().count();
-        self.extra_dups.count = unanswered.max(self.extra_dups.count_at(now));
-        self.extra_dups.until = Duration::MAX;
-    }
-
-    /// We activate. If the PG can serve, clients will send their writes again soon.
-    pub(crate) fn await_resends(&mut self, now: Duration) {
-        if self.enough_members() && !self.is_premerge() {
-            self.extra_dups.until = self.extra_dups.until.min(now + RESENDS_WITHIN);
-        }
-    }
-
-    /// For how many writes a request is remembered now.
-    pub(crate) fn dups_tracked(&self, env: &Env) -> usize {
-        env.cfg.pg_log_dups_tracked.saturating_add(self.extra_dups.count_at(env.now.mono))
-    }
-
-    pub(crate) fn trim_log(&mut self, env: &Env, to: EVersion) {
-        self.log.trim(to, self.dups_tracked(env));
-    }
-}
 
 impl Pg {
     /// Whether [`Self::trim_idle_log`] would do something.

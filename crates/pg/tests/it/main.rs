@@ -166,8 +166,9 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         // The log remembers hardly any requests.
         ["few_dups"] => {
             sweep::shorten_logs(c);
-            c.cfg.pg_log_dups_tracked = 2;
+            (c.cfg.pg_log_dups_tracked, c.cfg.busy_dups_factor) = (2, 1);
         }
+        ["busy_dups", factor] => c.cfg.busy_dups_factor = num(factor) as usize,
         ["dups", n] => c.cfg.pg_log_dups_tracked = num(n) as usize,
         ["report"] => return Some(format!("news of {:?}", c.report())),
         ["outdated"] => return Some(format!("{:?}", std::mem::take(&mut c.outdated))),

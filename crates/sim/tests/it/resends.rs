@@ -5,11 +5,11 @@ use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
 use sim::{Cluster, Plan, PoolPlan};
 
-/// Two OSDs with PGs that remember 40 requests. Also returns a primary.
+/// Two OSDs with PGs that remember 16 requests, or 80 if they are busy. Also returns a primary.
 fn forgetful_cluster(min_size: usize, pg_num: u32) -> (Cluster, usize) {
     let mut plan = Plan { osds: 2, ..Plan::default() };
     let short = ["osd_min_pg_log_entries", "osd_max_pg_log_entries", "osd_pg_log_trim_min"].map(|name| (name, "2"));
-    let options = short.into_iter().chain([("osd_pg_log_dups_tracked", "40")]);
+    let options = short.into_iter().chain([("osd_pg_log_dups_tracked", "16")]);
     plan.options.extend(options.map(|(name, value)| (name.to_owned(), value.to_owned())));
     let mut c = Cluster::new(1, &plan);
     c.wait_up(2);

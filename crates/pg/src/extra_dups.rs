@@ -1,0 +1,93 @@
+//! For how many writes a PG remembers a request, so that it recognises a resend.
+//!
+//! Ceph always takes `osd_pg_log_dups_tracked`. Our OSDs are faster, and admit more requests than that at once, so a PG remembers
+//! more in two cases. Both are rare enough to cost little memory.
+//! - It is busy: a client whose connection breaks has seconds to send its writes again, as it has on Ceph.
+//! - It has just peered: clients then send all unanswered writes again, however many and however old they are.
+
+use std::time::Duration;
+
+use types::{EVersion, Version};
+
+use crate::copy::PgCopy;
+use crate::env::Env;
+
+/// How long after a PG serves again it expects the resends.
+const RESENDS_WITHIN: Duration = Duration::from_secs(60);
+/// A busy PG keeps the requests of the current and the previous period of this length.
+const PERIOD: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ExtraDups {
+    /// The newest write that is known to have committed in an earlier interval.
+    committed: EVersion,
+    /// How many may have been unanswered when the PG peered.
+    count: usize,
+    until: Duration,
+    recent: Option<Periods>,
+}
+
+/// The PG's versions at the beginning of two periods.
+#[derive(Debug, Clone, Copy)]
+struct Periods {
+    previous: Version,
+    current: Version,
+    ends: Duration,
+}
+
+impl ExtraDups {
+    fn count_at(&self, now: Duration) -> usize {
+        if now < self.until { self.count } else { 0 }
+    }
+
+    /// A request is logged again, which must not displace one whose resend is still to come.
+    pub fn note_renewal(&mut self) {
+        self.count += 1;
+    }
+
+    /// Takes over those of a PG that is merged into this one.
+    pub fn merge(&mut self, other: Self, now: Duration) {
+        (self.count, self.until) = (self.count_at(now).max(other.count_at(now)), Duration::MAX);
+    }
+}
+
+impl PgCopy {
+    /// An interval has ended.
+    pub(crate) fn forget_committed(&mut self) {
+        let committed = std::mem::take(&mut self.last_update_ondisk);
+        self.extra_dups.committed = self.extra_dups.committed.max(committed);
+    }
+
+    /// Notes the writes that may be unanswered. After a restart, these are all in the log.
+    pub(crate) fn expect_resends(&mut self, now: Duration) {
+        // Not their number: a split leaves gaps between the versions.
+        let oldest = self.log.after(self.extra_dups.committed).next().map(|entry| entry.version.version);
+        let logged = oldest.map_or(0, |oldest| (self.log.head.version + 1).saturating_sub(oldest));
+        let unanswered = logged as usize + self.waiting.iter().count();
+        self.extra_dups.count = unanswered.max(self.extra_dups.count_at(now));
+        self.extra_dups.until = Duration::MAX;
+    }
+
+    /// We activate. If the PG can serve, clients will send their writes again soon.
+    pub(crate) fn await_resends(&mut self, now: Duration) {
+        if self.enough_members() && !self.is_premerge() {
+            self.extra_dups.until = self.extra_dups.until.min(now + RESENDS_WITHIN);
+        }
+    }
+
+    pub(crate) fn dups_tracked(&self, env: &Env) -> usize {
+        let usual = env.cfg.pg_log_dups_tracked;
+        let recent = self.extra_dups.recent.map_or(0, |p| self.log.head.version.saturating_sub(p.previous)) as usize;
+        let if_busy = recent.min(usual.saturating_mul(env.cfg.busy_dups_factor));
+        usual.saturating_add(self.extra_dups.count_at(env.now.mono)).max(if_busy)
+    }
+
+    pub(crate) fn trim_log(&mut self, env: &Env, to: EVersion) {
+        let (recent, current) = (&mut self.extra_dups.recent, self.log.head.version);
+        if recent.is_none_or(|periods| periods.ends <= env.now.mono) {
+            let previous = recent.map_or(current, |periods| periods.current);
+            *recent = Some(Periods { previous, current, ends: env.now.mono + PERIOD });
+        }
+        self.log.trim(to, self.dups_tracked(env));
+    }
+}
