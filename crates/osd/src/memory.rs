@@ -42,6 +42,8 @@ impl Osd {
     pub(crate) fn trim_idle_log(&mut self, cx: &mut Cx) {
         if let Some((&id, _)) = self.pgs.iter().find(|(_, pg)| pg.has_idle_log_to_trim(&self.pg_cfg)) {
             self.with_pg(cx, id, Pg::trim_idle_log);
+        } else if let Some((&id, _)) = self.pgs.iter().find(|(_, pg)| pg.has_idle_dups(&self.pg_cfg, cx.now.mono)) {
+            self.with_pg(cx, id, Pg::drop_idle_dups);
         }
     }
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 use types::{EVersion, Version};
 
 use crate::copy::PgCopy;
-use crate::env::Env;
+use crate::env::{Env, PgConfig};
+use crate::pg::{Pg, Role};
 
 /// How long after a PG serves again it expects the resends.
 const RESENDS_WITHIN: Duration = Duration::from_secs(60);
@@ -40,7 +41,7 @@ impl ExtraDups {
         if now < self.until { self.count } else { 0 }
     }
 
-    /// A request is logged again, which must not displace one whose resend is still to come.
+    /// An old request is logged again, which must not displace one whose resend is still to come.
     pub fn note_renewal(&mut self) {
         self.count += 1;
     }
@@ -82,6 +83,12 @@ impl PgCopy {
         usual.saturating_add(self.extra_dups.count_at(env.now.mono)).max(if_busy)
     }
 
+    /// Forgets the requests that are remembered only because the PG was busy.
+    pub(crate) fn drop_busy_dups(&mut self, env: &Env) {
+        let extra = self.extra_dups.count_at(env.now.mono);
+        self.log.trim(self.log.tail, env.cfg.pg_log_dups_tracked.saturating_add(extra));
+    }
+
     pub(crate) fn trim_log(&mut self, env: &Env, to: EVersion) {
         let (recent, current) = (&mut self.extra_dups.recent, self.log.head.version);
         if recent.is_none_or(|periods| periods.ends <= env.now.mono) {
@@ -89,5 +96,28 @@ impl PgCopy {
             *recent = Some(Periods { previous, current, ends: env.now.mono + PERIOD });
         }
         self.log.trim(to, self.dups_tracked(env));
+    }
+}
+
+impl Pg {
+    /// Whether the PG remembers more requests than usual, and has had no write for so long that it need not.
+    pub fn has_idle_dups(&self, cfg: &PgConfig, now: Duration) -> bool {
+        let (extra, log) = (&self.pg.extra_dups, &self.pg.log);
+        let is_active = match &self.role {
+            Role::Primary(p) => p.is_active(),
+            Role::Replica(r) => r.is_active(),
+            Role::Deleting(_) | Role::Failed => false,
+        };
+        is_active
+            && extra.recent.is_none_or(|periods| periods.ends + PERIOD <= now)
+            && extra.count_at(now) == 0
+            && log.has_dups_beyond(cfg.pg_log_dups_tracked)
+    }
+
+    pub fn drop_idle_dups(&mut self, env: &mut Env) {
+        if self.has_idle_dups(env.cfg, env.now.mono) {
+            self.pg.drop_busy_dups(env);
+            self.finish(env);
+        }
     }
 }

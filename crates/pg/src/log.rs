@@ -221,6 +221,12 @@ impl PgLog {
         self.tail = self.tail.max(to);
     }
 
+    /// Whether a request is remembered that more than `dups_tracked` writes have followed.
+    pub fn has_dups_beyond(&self, dups_tracked: usize) -> bool {
+        let oldest = self.dups.iter().next();
+        oldest.is_some_and(|d| d.version.version < self.head.version.saturating_sub(dups_tracked as u64))
+    }
+
     /// Takes over request ids from another copy's dups (Ceph: `merge_log_dups`).
     pub fn merge_dups(&mut self, theirs: &[LogDup]) {
         let mut all = self.dups.take_all();

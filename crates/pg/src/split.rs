@@ -39,6 +39,8 @@ impl Pg {
             return Vec::new();
         }
         let pg_num = after.pg_num;
+        // Each child gets a copy of all dups, and the manager reckons with the usual number.
+        self.pg.drop_busy_dups(env);
         let mut sums = self.pg.info.stats.stats.sum.split(ids.len() as u32 + 1).into_iter();
         let mut children = Vec::with_capacity(ids.len());
         for (pgid, sum) in ids.into_iter().zip(&mut sums) {

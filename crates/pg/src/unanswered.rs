@@ -1,6 +1,6 @@
 //! Requests that were carried out, and are answered when their objects have been recovered.
 //!
-//! That can take long, for example if the object is unfound, and a PG remembers a request only for
+//! That can take long, for example if the object is unfound, and a PG may remember a request for only
 //! `osd_pg_log_dups_tracked` writes. So that it is not carried out a second time, its result is logged again in time. All members
 //! then have it, and so will the next primary. (Ceph forgets it.)
 
@@ -108,7 +108,11 @@ impl Primary {
         }
         let overdue = std::mem::take(&mut self.unanswered.overdue);
         if pg.log.head.version < self.unanswered.renew_at {
-            return overdue.into_iter().for_each(|reqid| self.renew(pg, env, reqid));
+            for reqid in overdue {
+                pg.extra_dups.note_renewal();
+                self.renew(pg, env, reqid);
+            }
+            return;
         }
         let all: Vec<OsdReqId> = self.unanswered.requests.keys().copied().collect();
         all.into_iter().for_each(|reqid| self.renew(pg, env, reqid));
@@ -132,7 +136,6 @@ impl Primary {
         };
         let (txn, stats) = (Transaction::new(), ObjectStatSum::default());
         let ws = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
-        pg.extra_dups.note_renewal();
         self.submit_write(pg, env, None, reqid, ws);
         self.unanswered.requests.insert(reqid, (soid, first));
     }

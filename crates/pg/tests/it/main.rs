@@ -374,6 +374,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["older", osd] => c.older = Some(num(osd)),
         ["whole_objects"] => c.cfg.recover_only_changes = false,
         ["chunk", n] => c.cfg.recovery_max_chunk = num(n) as u64,
+        ["drop_idle_dups", osd] => c.with_pg(num(osd), pg::Pg::drop_idle_dups),
         ["trim_idle_log"] => c.with_pg(primary, pg::Pg::trim_idle_log),
         ["log", osd] => {
             let pg = c.hosts[&num(osd)].pg.as_ref().expect("a PG");
