@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from cluster import Cluster
 from run import Context
+from t_cluster import FULL_TRY
 
 TESTS: list[Callable[[Context], None]] = []
 APPENDS = 7000
@@ -54,6 +55,39 @@ def thousands_of_appends_are_not_doubled_when_their_primary_dies(t: Context) -> 
                 assert appender.communicate(timeout=120)[0] == f'{APPENDS}\n'
             finally:
                 appender.kill()
+
+
+@test
+def nor_are_those_of_a_client_that_waits_while_a_full_pool_is_emptied(t: Context) -> None:
+    import rados
+    short = ['--set', 'osd_max_pg_log_entries=250', '--set', 'osd_pg_log_dups_tracked=100']
+    others = [str(n) for n in range(1000)]
+    with Cluster(t.binary, short) as c:
+        c.pool('p', pgs=1)
+        c.ceph('osd', 'set', 'nodown')
+        where = c.json('osd', 'map', 'p', 'any')
+        primary, _, slow = (f'osd.{osd}' for osd in where['acting'])
+        with rados.Rados(conffile=str(c.conf)) as client, client.open_ioctx('p') as io:
+            for write in [io.aio_write_full(name, b'x') for name in ['stays', *others]]:
+                write.wait_for_complete()
+            frozen = c.pids()[slow]
+            os.kill(frozen, signal.SIGSTOP)
+            append = io.aio_append('a', b'x')
+            c.wait('the append to be logged', lambda: logged(c, where['pgid']) > len(others) + 1)
+            c.ceph('osd', 'pool', 'set-quota', 'p', 'max_objects', '1')
+            c.wait('the pool to be full', lambda: 'POOL_FULL' in c.json('health')['checks'])
+            client.wait_for_latest_osdmap()
+            c.ceph('osd', 'unset', 'nodown')
+            c.kill(primary)
+            os.kill(frozen, signal.SIGCONT)
+            for name in others:
+                with rados.WriteOpCtx() as removal:
+                    removal.remove()
+                    io.operate_write_op(removal, name, flags=FULL_TRY)
+            assert not append.is_complete()
+            c.ceph('osd', 'pool', 'set-quota', 'p', 'max_objects', '0')
+            c.wait('the append to be answered', append.is_complete)
+            assert io.read('a') == b'x', io.read('a')
 
 
 def logged(c: Cluster, pgid: str) -> int:

@@ -1,13 +1,16 @@
 //! For how many writes a PG remembers a request, so that it recognises a resend.
 //!
 //! Ceph always takes `osd_pg_log_dups_tracked`. Our OSDs are faster, and admit more requests than that at once, so a PG remembers
-//! more in two cases. Both are rare enough to cost little memory.
+//! more in three cases. All are rare enough to cost little memory.
 //! - It is busy: a client whose connection breaks has seconds to send its writes again, as it has on Ceph.
 //! - It has just peered: clients then send all unanswered writes again, however many and however old they are.
+//! - Its clients are paused, by a full pool or by `ceph osd pause`. They repeat nothing until that ends, while deletions and
+//!   snapshot trims go on. So the requests from before the pause stay, and later ones are forgotten as usual.
 
 use std::time::Duration;
 
-use types::{EVersion, Version};
+use osdmap::OsdMap;
+use types::{EVersion, Epoch, Version, osdmap_flag};
 
 use crate::copy::PgCopy;
 use crate::env::{Env, PgConfig};
@@ -17,6 +20,8 @@ use crate::pg::{Pg, Role};
 const RESENDS_WITHIN: Duration = Duration::from_secs(60);
 /// A busy PG keeps the requests of the current and the previous period of this length.
 const PERIOD: Duration = Duration::from_secs(10);
+/// During a pause, dups are trimmed this many times in `osd_pg_log_dups_tracked` writes.
+const TRIMS_WHILE_PAUSED: usize = 8;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ExtraDups {
@@ -26,6 +31,18 @@ pub(crate) struct ExtraDups {
     count: usize,
     until: Duration,
     recent: Option<Periods>,
+    pause: Pause,
+}
+
+/// The last time that clients were paused.
+#[derive(Debug, Clone, Copy, Default)]
+struct Pause {
+    /// The first epoch without `pausewr`. The PG's history tells when its pool became full.
+    flag_cleared: Epoch,
+    /// Until when their resends may come.
+    until: Duration,
+    /// After which write dups are trimmed next.
+    trim_at: Version,
 }
 
 /// The PG's versions at the beginning of two periods.
@@ -74,6 +91,31 @@ impl PgCopy {
         if self.enough_members() && !self.is_premerge() {
             self.extra_dups.until = self.extra_dups.until.min(now + RESENDS_WITHIN);
         }
+        // A pause may have ended while the PG was inactive, or this OSD was down.
+        self.extra_dups.pause.until = now + RESENDS_WITHIN;
+    }
+
+    /// Notes whether clients were still paused in the previous map.
+    pub(crate) fn note_pause(&mut self, last: &OsdMap, now: Duration) {
+        let had_flag = last.test_flag(osdmap_flag::PAUSEWR);
+        if had_flag {
+            self.extra_dups.pause.flag_cleared = self.map.epoch;
+        }
+        if had_flag || self.is_full_in(last) {
+            self.extra_dups.pause.until = now + RESENDS_WITHIN;
+        }
+    }
+
+    /// The epoch before which requests are kept for paused clients, if there are such requests.
+    fn paused_since(&self, now: Duration) -> Option<Epoch> {
+        let pause = &self.extra_dups.pause;
+        let epoch = match self.map.test_flag(osdmap_flag::PAUSEWR) {
+            true => Epoch::MAX,
+            false => pause.flag_cleared.max(self.info.history.last_epoch_marked_full),
+        };
+        let may_resend =
+            || epoch == Epoch::MAX || now < pause.until || self.is_full_in(&self.map) || !self.enough_members();
+        (epoch > 0 && may_resend() && self.log.reaches_before(epoch)).then_some(epoch)
     }
 
     pub(crate) fn dups_tracked(&self, env: &Env) -> usize {
@@ -83,7 +125,7 @@ impl PgCopy {
         usual.saturating_add(self.extra_dups.count_at(env.now.mono)).max(if_busy)
     }
 
-    /// Forgets the requests that are remembered only because the PG was busy.
+    /// Forgets the requests that are remembered only because the PG was busy, or its clients were paused.
     pub(crate) fn drop_busy_dups(&mut self, env: &Env) {
         let extra = self.extra_dups.count_at(env.now.mono);
         self.log.trim(self.log.tail, env.cfg.pg_log_dups_tracked.saturating_add(extra));
@@ -95,7 +137,15 @@ impl PgCopy {
             let previous = recent.map_or(current, |periods| periods.current);
             *recent = Some(Periods { previous, current, ends: env.now.mono + PERIOD });
         }
-        self.log.trim(to, self.dups_tracked(env));
+        let tracked = self.dups_tracked(env);
+        let Some(epoch) = self.paused_since(env.now.mono) else { return self.log.trim(to, tracked) };
+        self.log.trim(to, usize::MAX);
+        let (usual, extra) = (env.cfg.pg_log_dups_tracked, &mut self.extra_dups);
+        if extra.pause.trim_at <= current {
+            extra.pause.trim_at = current + (usual / TRIMS_WHILE_PAUSED) as u64;
+            let kept_max = usual.saturating_mul(env.cfg.busy_dups_factor).saturating_add(extra.count);
+            self.log.trim_dups_except_before(epoch, kept_max, tracked);
+        }
     }
 }
 
@@ -112,6 +162,7 @@ impl Pg {
             && extra.recent.is_none_or(|periods| periods.ends + PERIOD <= now)
             && extra.count_at(now) == 0
             && log.has_dups_beyond(cfg.pg_log_dups_tracked)
+            && self.pg.paused_since(now).is_none()
     }
 
     pub fn drop_idle_dups(&mut self, env: &mut Env) {

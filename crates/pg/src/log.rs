@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 
 use denc::ByteStr;
 use foldhash::HashMap;
-use types::{EVersion, HObject, LogDup, LogEntry, OpReturn, OsdReqId, PgLogData, Version};
+use types::{EVersion, Epoch, HObject, LogDup, LogEntry, OpReturn, OsdReqId, PgLogData, Version};
 
 use crate::block_deque::BlockDeque;
 
@@ -219,6 +219,29 @@ impl PgLog {
             self.unindex_request(&d.reqid, d.version);
         }
         self.tail = self.tail.max(to);
+    }
+
+    /// Forgets the dups that [`Self::trim`] would, except for the last `kept_max` of those before an epoch. Takes as long as
+    /// there are entries and dups.
+    pub fn trim_dups_except_before(&mut self, epoch: Epoch, kept_max: usize, dups_tracked: usize) {
+        let oldest_dup = self.head.version.saturating_sub(dups_tracked as u64);
+        let before = self.dups.partition_point(|d| d.version.epoch < epoch);
+        let kept = before.saturating_sub(kept_max)..before;
+        for (at, d) in self.dups.take_all().into_iter().enumerate() {
+            if kept.contains(&at) || d.version.version >= oldest_dup {
+                self.dups.push_back(d);
+            } else {
+                self.changed_dups.push(dup_id(&d));
+                // One that is kept may have the same request.
+                self.requests = OnceLock::new();
+            }
+        }
+    }
+
+    /// Whether it has an entry or a dup from before this epoch.
+    pub fn reaches_before(&self, epoch: Epoch) -> bool {
+        let oldest = self.dups.front().map(|d| d.version).or_else(|| self.entries.front().map(|e| e.version));
+        oldest.is_some_and(|version| version.epoch < epoch)
     }
 
     /// Whether a request is remembered that more than `dups_tracked` writes have followed.
@@ -535,6 +558,21 @@ mod tests {
         l.append(entry(4));
         l.trim(EVersion::new(1, 2), 100);
         assert_eq!(keys(&l.take_changes()), (vec![4], vec![1, 2], 2));
+    }
+
+    #[test]
+    fn the_last_dups_before_an_epoch_outlive_later_ones_even_of_the_same_request() {
+        let mut l = PgLog::default();
+        (1..=5).for_each(|n| l.append(entry(n)));
+        l.append(LogEntry { version: EVersion::new(2, 6), ..entry(5) });
+        (7..=12).for_each(|n| l.append(LogEntry { version: EVersion::new(2, n), ..entry(n) }));
+        l.trim(l.head, usize::MAX);
+        let known = |l: &PgLog| (1..=12).filter(|n| l.request(&entry(*n).reqid).is_some()).collect::<Vec<_>>();
+        assert_eq!(known(&l).len(), 11);
+        l.take_changes();
+        l.trim_dups_except_before(2, 3, 2);
+        assert_eq!(known(&l), [3, 4, 5, 10, 11, 12]);
+        assert_eq!(l.take_changes().remove.len(), 6);
     }
 
     #[test]

@@ -27,6 +27,7 @@ impl Pg {
             return children;
         }
         self.pg.note_full(&last);
+        self.pg.note_pause(&last, env.now.mono);
         self.pg.note_purged_snaps();
         let next = UpActing::of(&self.pg.map, self.pg.id.pgid);
         if is_new_interval(&self.pg.ua, &next, &last, &self.pg.map, self.pg.id.pgid) {
@@ -218,13 +219,14 @@ impl PgCopy {
     /// Records when the pool or the cluster became full: writes that clients sent before they knew are held back (Ceph:
     /// `check_full_transition`).
     fn note_full(&mut self, last: &OsdMap) {
-        let (pool, map) = (self.id.pgid.pool, &*self.map);
-        let is_full =
-            |m: &OsdMap| m.test_flag(osdmap_flag::FULL) || m.pool(pool).is_some_and(|p| p.has_flag(pool_flag::FULL));
-        if is_full(map) && !is_full(last) {
-            self.info.history.last_epoch_marked_full = map.epoch;
+        if self.is_full_in(&self.map) && !self.is_full_in(last) {
+            self.info.history.last_epoch_marked_full = self.map.epoch;
             self.dirty.info = true;
         }
+    }
+
+    pub(crate) fn is_full_in(&self, map: &OsdMap) -> bool {
+        map.test_flag(osdmap_flag::FULL) || map.pool(self.id.pgid.pool).is_some_and(|p| p.has_flag(pool_flag::FULL))
     }
 }
 

@@ -148,3 +148,26 @@ fn nor_are_those_that_were_in_flight_before_a_split() {
     c.run(30);
     assert_eq!(objects.map(|object| read_object(&mut c, object).len()), [30; 8]);
 }
+
+#[test]
+fn nor_are_those_of_a_client_that_waits_until_its_pool_has_space() {
+    let (mut c, primary) = forgetful_cluster(1, 1);
+    let quota = |val| json!({"prefix": "osd pool set-quota", "pool": "data", "field": "max_objects", "val": val});
+    c.command(&json!({"prefix": "osd set", "key": "nodown"}));
+    c.world.power_loss(c.osds[1 - primary]);
+    append(&mut c, "x");
+    c.run(1);
+    c.command(&quota("1"));
+    c.run(30);
+    c.command(&json!({"prefix": "osd unset", "key": "nodown"}));
+    c.kill_osd(primary);
+    c.start_all();
+    c.run(100);
+    let removal = ObjectOp { oid: "b".into(), ..object(&c) }.remove_to_free_space();
+    for _ in 0..100 {
+        c.ask(Request::Op(Box::new(removal.clone())));
+    }
+    c.command(&quota("0"));
+    c.run(30);
+    assert_eq!(read(&mut c), "x");
+}
