@@ -227,6 +227,9 @@ impl Primary {
         if ws.leaves_out_snapset() {
             pg.contexts.resend_snapsets();
         }
+        if ws.txn.ops.iter().any(|op| matches!(op, TxOp::Clone { dest, .. } if dest.hobj.is_head())) {
+            self.scrub.rolled_back(&sent.poid);
+        }
         self.log_write(pg, env, ws.log, ws.contexts, &ws.stats);
         pg.txn.append(ws.txn);
         pg.dirty.fast = true;

@@ -1,7 +1,7 @@
 //! What has been written to objects since a scrub found them bad. The log cannot tell: in a busy PG, it is trimmed many times
 //! before the scrub ends, or an operator chooses a copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use types::{EVersion, HObject, LogEntry, LogOp};
 
@@ -14,6 +14,9 @@ pub(crate) struct LaterWrites {
     objects: BTreeMap<HObject, (EVersion, Logged)>,
     /// The clones that these writes have made, by their heads.
     clones: BTreeMap<HObject, Vec<(HObject, EVersion)>>,
+    /// Heads with a bad member in their family that were rolled back. Each OSD has restored its own copy of the clone, so
+    /// which copies of the head are good is no longer known.
+    rolled_back: BTreeSet<HObject>,
 }
 
 impl LaterWrites {
@@ -49,6 +52,21 @@ impl LaterWrites {
         if let Some((_, last)) = self.objects.get_mut(&entry.soid).filter(|_| !entry.is_error()) {
             *last = Logged::of(entry);
         }
+    }
+
+    pub fn note_rollback(&mut self, head: &HObject) {
+        if self.objects.range(head.with_snap(0)..=head.clone()).next().is_some() {
+            self.rolled_back.insert(head.clone());
+        }
+    }
+
+    pub fn is_rolled_back(&self, soid: &HObject) -> bool {
+        self.rolled_back.contains(soid)
+    }
+
+    /// Whether a rollback may have spread damage that only another scrub will find.
+    pub fn has_rollbacks(&self) -> bool {
+        !self.rolled_back.is_empty()
     }
 
     /// The last write to an object, as far as it is known, and a version after which it was certainly not written.

@@ -247,6 +247,14 @@ impl Scrub {
         }
     }
 
+    /// A head is restored from one of its clones.
+    pub fn rolled_back(&mut self, head: &HObject) {
+        self.later_writes.note_rollback(head);
+        if let Some(run) = &mut self.run {
+            run.found.objects.later_writes.note_rollback(head);
+        }
+    }
+
     /// An object whose data is all replaced can be repaired again. `after` is its context after the write.
     fn unrecoverable_written(&mut self, entry: &LogEntry, after: Option<&ObjectContext>) {
         let is_overwritten =

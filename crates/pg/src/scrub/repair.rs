@@ -306,8 +306,10 @@ impl Primary {
     fn finish_repairs(&mut self, pg: &mut PgCopy, env: &mut Env) {
         let Some(summary) = self.scrub.repairs.finish() else { return };
         self.scrub.repair_failed = summary.requested && !summary.is_complete;
-        if std::mem::take(&mut self.scrub.scrub_again) && (summary.is_complete || self.scrub.too_many.is_some()) {
-            pg.request_scrub(Some(Kind::REPAIR));
+        let goes_on =
+            std::mem::take(&mut self.scrub.scrub_again) && (summary.is_complete || self.scrub.too_many.is_some());
+        if goes_on || self.scrub.later_writes.has_rollbacks() {
+            pg.request_scrub(Some(Kind { requested: goes_on || summary.requested, ..Kind::REPAIR }));
             self.scrub.next_check = Some(env.now.mono);
         }
         let level = if summary.is_complete { Level::Info } else { Level::Error };

@@ -105,7 +105,7 @@ impl Repair {
         if is_written && matches!(last, Logged::Delete(_)) {
             return Check::Deleted;
         }
-        if is_written && (self.misled || self.chosen.is_some()) {
+        if is_written && (self.misled || self.chosen.is_some() || later.is_rolled_back(&self.copies.soid)) {
             return Check::Outdated;
         }
         // The log may have a later write that no copy has, and that the operator has given up.
