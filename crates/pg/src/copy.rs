@@ -72,6 +72,8 @@ pub(crate) struct PgCopy {
     pub missing: Missing,
     /// Some of the snapshots that have left the map's queue since this copy was created.
     pub recently_purged: types::IntervalSet,
+    /// One snapshot from each of the ranges that were added last, oldest first. It is not stored.
+    pub last_purged: Vec<types::SnapId>,
     pub dirty: Dirty,
     pub persisted_epoch: Epoch,
     /// While the log is [only in memory](crate::log_admission): the last write that the objects may have.
@@ -157,6 +159,7 @@ impl PgCopy {
             reads: Reads::default(),
             snap_map: SnapMap::default(),
             recently_purged: types::IntervalSet::new(),
+            last_purged: Vec::new(),
             pieces: PieceReads::default(),
             temp_objects: BTreeMap::new(),
             scrub_request: None,

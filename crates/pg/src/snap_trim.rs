@@ -46,7 +46,7 @@ const SCRUB_PAUSE: Duration = Duration::from_millis(100);
 const EMPTY_SNAPS_MAX: usize = 100;
 /// With more damaged clones, trimming stops: each round has to search past them.
 const DAMAGED_MAX: usize = 100;
-/// How many ranges of purged snapshots a PG remembers.
+/// How many ranges of purged snapshots a PG remembers because they are the newest, and how many because they were purged last.
 const RECENTLY_PURGED_MAX: usize = 64;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -186,12 +186,14 @@ impl PgCopy {
         for op in self.waiting.iter_mut().chain(self.reads.ops_mut()) {
             op.msg.snaps.retain(|snap| !purged.contains(*snap));
         }
-        // The newest snapshots stay, and those that were purged just now.
-        let excess = self.recently_purged.iter().rev().nth(RECENTLY_PURGED_MAX);
-        if let Some((first, len)) = excess {
-            self.recently_purged.erase(0, first + len);
-        }
+        // Those that were purged last are often the oldest, as when a schedule removes them.
+        let was_last = |&(first, len): &(u64, u64)| self.last_purged.iter().any(|s| (first..first + len).contains(s));
+        let older = self.recently_purged.iter().rev().skip(RECENTLY_PURGED_MAX);
+        let excess: IntervalSet = older.filter(|range| !was_last(range)).collect();
+        self.recently_purged.subtract(&excess);
         self.recently_purged.union_of(purged);
+        self.last_purged.extend(purged.iter().rev().take(RECENTLY_PURGED_MAX).map(|(first, _)| first));
+        self.last_purged.drain(..self.last_purged.len().saturating_sub(RECENTLY_PURGED_MAX));
         persist::write_purged(self.id, &self.recently_purged, &mut self.txn);
     }
 

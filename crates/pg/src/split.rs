@@ -94,7 +94,7 @@ impl PgCopy {
         (child.log, child.stored_up_to) = (log, self.stored_up_to);
         child.missing = self.missing.split_off(belongs);
         (child.past, child.extra_dups) = (self.past.clone(), self.extra_dups);
-        child.recently_purged = self.recently_purged.clone();
+        (child.recently_purged, child.last_purged) = (self.recently_purged.clone(), self.last_purged.clone());
         persist::write_purged(id, &child.recently_purged, &mut child.txn);
         child.info.last_complete = child.complete_to();
         if child.ua.acting_primary != self.ua.acting_primary {

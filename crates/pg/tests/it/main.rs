@@ -262,6 +262,14 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.snaps = known;
         }
         ["prune"] => c.prune_snaps(),
+        // Makes `n` snapshots, and purges each before the next.
+        ["purge_snaps", n] => (0..num(n)).for_each(|_| {
+            let snap = c.make_snap();
+            c.remove_snap(snap);
+            c.settle();
+            c.prune_snaps();
+            c.settle();
+        }),
         // Makes `n` snapshots, and writes to another block after each.
         ["clones", name, n] => (0..num(n) as u64).for_each(|i| {
             c.make_snap();
