@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -382,10 +382,7 @@ fn write_with_mode(path: &Path, text: &str, mode: u32) -> Result<()> {
         // One that a crash left behind may have another mode.
         let _ = std::fs::remove_file(&temporary);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        if let Ok(old) = path.metadata() {
-            // As far as we may: its owner must still be able to read it after `sudo`.
-            let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
-        }
+        store::durable::inherit_owner(&file, path);
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         store::durable::rename(&temporary, path)

@@ -52,11 +52,18 @@ pub fn create_dir_all(path: &Path) -> io::Result<()> {
     path.ancestors().take(new).try_for_each(sync_parent)
 }
 
-/// Gives a file the owner and mode of the one that it will replace, as far as we may: its owner must still be able to use it
-/// after `sudo`.
-pub(crate) fn inherit_access(new: &File, old: &Path) {
+/// Gives a file the owner of the one that it will replace, as far as we may: its owner must still be able to use it after
+/// `sudo`.
+pub fn inherit_owner(new: &File, old: &Path) {
     if let Ok(old) = fs::metadata(old) {
         let _ = fchown(new, Some(old.uid()), Some(old.gid())).or_else(|_| fchown(new, None, Some(old.gid())));
+    }
+}
+
+/// The same with its mode.
+pub(crate) fn inherit_access(new: &File, old: &Path) {
+    inherit_owner(new, old);
+    if let Ok(old) = fs::metadata(old) {
         let _ = new.set_permissions(old.permissions());
     }
 }
