@@ -3,6 +3,7 @@
 //! The tree is written beside `kv`, as `kv.new`, and replaces it when it is complete and durable. A crash before leaves
 //! the old file, and the next start continues the copy. Only its name says that a tree is complete, so `kv.new` is never
 //! renamed unless this process has finished it. Without enough space, the store keeps what it has, which works as well.
+//! If `kv` is a link, as to a faster disk, the file that it leads to is replaced.
 
 use std::fs;
 use std::io;
@@ -12,13 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::device::{BlockDevice, Devices, FileDevice};
-use crate::kv;
 use crate::overlay::Layers;
 use crate::recover::{Claimed, claim_blocks, recover};
 use crate::state::Options;
 use crate::store::OpenError;
 use crate::superblock::Superblock;
 use crate::tree::TreeBase;
+use crate::{durable, kv, volume};
 
 const NEW: &str = "kv.new";
 
@@ -30,20 +31,37 @@ const STALLED: Duration = Duration::from_secs(10 * 60);
 
 const TOUCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The file that has the metadata, and the one that is to replace it.
+fn files(dir: &Path) -> io::Result<(PathBuf, PathBuf)> {
+    let kv = dir.join("kv");
+    if !kv.is_symlink() || !kv.is_file() {
+        return Ok((kv, dir.join(NEW)));
+    }
+    // Several stores may have their files in that folder.
+    let target = fs::canonicalize(kv)?;
+    Ok((target.clone(), target.with_added_extension(NEW)))
+}
+
+/// Makes a conversion durable, even one by a process that was killed.
+pub fn sync_conversion(dir: &Path) -> io::Result<()> {
+    fs::File::open(dir)?.sync_all()?;
+    if dir.join("kv").is_symlink() { durable::sync_parent(&files(dir)?.0) } else { Ok(()) }
+}
+
 /// How many bytes have been written so far, if the store in `dir` is being converted.
 pub fn converted_bytes(dir: &Path) -> Option<u64> {
-    let file = fs::metadata(dir.join(NEW)).ok()?;
+    let file = fs::metadata(files(dir).ok()?.1).ok()?;
     (file.modified().ok()?.elapsed().unwrap_or_default() < STALLED).then_some(file.len())
 }
 
 /// Converts the store in `dir`, which is locked.
 ///
-/// The caller must sync `dir` before it writes to the store.
+/// The caller must call [`sync_conversion`] before it writes to the store.
 ///
 /// # Errors
 /// If the store is damaged, or a file cannot be written. Whatever happens, the store is whole.
 pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result<(), OpenError> {
-    let new = dir.join(NEW);
+    let (kv, new) = files(dir)?;
     if !kv::has_redb(&*devices.kv)? {
         return Ok(remove(&new)?);
     }
@@ -53,10 +71,14 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
     }
     let open = || FileDevice::open(&new, true);
     let device: Arc<dyn BlockDevice> = Arc::new(open().or_else(|_| remove(&new).and_then(|()| open()))?);
-    crate::durable::inherit_access(&fs::File::open(&new)?, &dir.join("kv"));
+    let file = fs::File::open(&new)?;
+    durable::inherit_access(&file, &kv);
     let name = dir.display();
     let size = devices.kv.allocated();
-    let free = devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.free);
+    let free = match file.metadata()?.dev() == fs::metadata(dir)?.dev() {
+        true => devices.volume.space(&*devices.block, &*devices.wal, &*devices.kv).map(|space| space.free),
+        false => volume::space(&file).ok().map(|(free, _)| free),
+    };
     // A tree is smaller. What an earlier start has written either becomes part of it, or is freed first.
     if free.is_some_and(|free| free + device.allocated() < size + SPARE_BYTES) {
         let mib = (size + SPARE_BYTES).div_ceil(1 << 20);
@@ -76,7 +98,7 @@ pub fn convert(dir: &Path, devices: &Devices, superblock: &Superblock) -> Result
         // Other stores may need the space.
         return Ok(remove(&new)?);
     }
-    fs::rename(&new, dir.join("kv"))?;
+    fs::rename(&new, kv)?;
     tracing::info!("{name}: its metadata is converted");
     Ok(())
 }
@@ -314,6 +336,19 @@ mod tests {
             drop(old.open().unwrap());
             assert!(old.has_tree() && fs::read(&other).unwrap() == b"stays");
         }
+    }
+
+    #[test]
+    fn metadata_that_a_link_leads_to_stays_where_it_is() {
+        let expected = contents(&Old::new("linked").open().unwrap());
+        let old = Old::new("linked");
+        let (link, fast) = (old.0.join("kv"), old.0.join("fast"));
+        fs::create_dir(&fast).unwrap();
+        fs::rename(&link, fast.join("osd.1")).unwrap();
+        std::os::unix::fs::symlink("fast/osd.1", &link).unwrap();
+        assert!(contents(&old.open().unwrap()) == expected && old.has_tree());
+        assert!(link.is_symlink());
+        assert_eq!(fs::read_dir(&fast).unwrap().count(), 1);
     }
 
     #[test]

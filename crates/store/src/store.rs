@@ -13,7 +13,7 @@ use types::Uuid;
 
 use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
-use crate::convert::convert;
+use crate::convert::{convert, sync_conversion};
 use crate::data_label;
 use crate::device::{Access, Devices, Layout};
 use crate::durable;
@@ -288,7 +288,7 @@ impl Store {
             tracing::warn!("{}: its metadata stays in the old format: {error}", dir.display());
         }
         // The same holds for the converted file.
-        File::open(dir)?.sync_all()?;
+        sync_conversion(dir)?;
         let devices = open_existing(dir, &superblock, Access::Write)?;
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         if !raw::is_linked(dir) {
