@@ -56,6 +56,8 @@ pub(crate) struct ClientOp {
     pub access: Access,
     pub prefetched: Prefetched,
     pub copied: Option<Box<Copied>>,
+    /// The result of the request that it repeats, which the log may forget while the op waits for recovery.
+    pub recorded: Option<Box<Recorded>>,
     /// What it holds on [`Self::head`].
     pub lock: Lock,
     /// What it holds in memory.
@@ -90,6 +92,7 @@ impl ClientOp {
             access: Access::default(),
             prefetched: Prefetched::new(),
             copied: None,
+            recorded: None,
             lock: Lock::None,
             share: Share::default(),
             trace: Box::default(),
@@ -122,6 +125,11 @@ impl ClientOp {
 
     fn knows_backoff(&self) -> bool {
         self.session.peer.features & features::RADOS_BACKOFF == features::RADOS_BACKOFF
+    }
+
+    /// What came of its request, if that has been carried out already.
+    pub fn earlier_result(&self, log: &PgLog) -> Option<Recorded> {
+        log.request(&self.reqid).or_else(|| self.recorded.as_deref().cloned())
     }
 
     pub fn head(&self) -> HObject {
@@ -254,6 +262,7 @@ impl Pg {
                             access,
                             prefetched,
                             copied,
+                            recorded: None,
                             lock,
                             share,
                             trace,
@@ -387,6 +396,8 @@ impl Pg {
                 op.lock = Lock::None;
                 op.prefetched.clear();
                 op.copied = None;
+                // Peering may roll that request back.
+                op.recorded = None;
             }
             pg.waiting.for_active = ops.into_iter().collect();
         } else {
@@ -458,7 +469,7 @@ impl Primary {
         let is_degraded = absent || self.missing_loc.needs(&head).is_some();
         if op.access.write
             && !injected_bugs::has(Bug::DroppedDup)
-            && let Some(recorded) = pg.log.request(&op.reqid)
+            && let Some(recorded) = op.earlier_result(&pg.log)
         {
             return self.answer_when_recovered(pg, env, op, recorded);
         }
@@ -698,7 +709,7 @@ impl Primary {
     /// The op repeats a write of this interval. Like that write, it needs no lease to be answered.
     fn answer_with_original(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, version: EVersion) {
         let Some(op) = pg.screen(env, op) else { return };
-        match pg.log.request(&op.reqid) {
+        match op.earlier_result(&pg.log) {
             Some(recorded) => pg.answer_again(env, op, Recorded { version, ..recorded }),
             None => self.admit(pg, env, op),
         }

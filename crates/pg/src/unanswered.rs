@@ -52,7 +52,7 @@ fn period(env: &Env) -> usize {
 }
 
 fn is_logged(pg: &PgCopy, op: &ClientOp) -> bool {
-    op.access.write && pg.log.request(&op.reqid).is_some()
+    op.access.write && op.earlier_result(&pg.log).is_some()
 }
 
 impl Primary {
@@ -65,7 +65,7 @@ impl Primary {
             return pg.answer_again(env, op, Recorded { version, ..recorded });
         };
         self.unanswered.follow(pg, env, op.reqid, soid.clone(), recorded.version);
-        self.wait_for_object(pg, env, op, soid);
+        self.wait_for_object(pg, env, ClientOp { recorded: Some(Box::new(recorded)), ..op }, soid);
     }
 
     /// A request is dropped because of a backoff, and its client repeats it only when that ends.
