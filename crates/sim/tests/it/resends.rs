@@ -1,9 +1,11 @@
-//! Writes that are sent again much later are applied once. Random scenarios cannot show that: their PGs remember all requests.
+//! Writes that are sent again much later are applied once. Other scenarios cannot show that: their PGs remember all requests.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
-use sim::{Cluster, Plan, PoolPlan};
+use sim::{Cluster, Plan, PoolPlan, Rng};
 
 /// Two OSDs with PGs that remember 16 requests, or 80 if they are busy. Also returns a primary.
 fn forgetful_cluster(min_size: usize, pg_num: u32) -> (Cluster, usize) {
@@ -26,6 +28,23 @@ fn object(c: &Cluster) -> ObjectOp {
 
 fn append(c: &mut Cluster, text: &'static str) -> u64 {
     c.post(Request::Op(Box::new(object(c).append(Bytes::from(text)))))
+}
+
+fn quota(objects: &str) -> serde_json::Value {
+    json!({"prefix": "osd pool set-quota", "pool": "data", "field": "max_objects", "val": objects})
+}
+
+/// Writes that go on while the pool is full, ten at a time. Stops if they are not answered, and returns the last one.
+fn remove_often(c: &mut Cluster, count: u64) -> u64 {
+    let removal = ObjectOp { oid: "other".into(), ..object(c) }.remove_to_free_space();
+    let mut last = 0;
+    for n in 1..=count {
+        last = c.post(Request::Op(Box::new(removal.clone())));
+        if n % 10 == 0 && !c.wait_reply(last, Duration::from_secs(1)) {
+            break;
+        }
+    }
+    last
 }
 
 fn read(c: &mut Cluster) -> Bytes {
@@ -76,7 +95,7 @@ fn appends_that_wait_for_an_unfound_object_are_not_forgotten() {
 
     c.more_writes(400);
     c.load(false);
-    assert!(appends.iter().all(|request| !c.wait_reply(*request, std::time::Duration::ZERO)));
+    assert!(appends.iter().all(|request| !c.wait_reply(*request, Duration::ZERO)));
     c.start_osd(primary);
     c.command(&json!({"prefix": "osd unset", "key": "norecover"}));
     c.settle();
@@ -152,7 +171,6 @@ fn nor_are_those_that_were_in_flight_before_a_split() {
 #[test]
 fn nor_are_those_of_a_client_that_waits_until_its_pool_has_space() {
     let (mut c, primary) = forgetful_cluster(1, 1);
-    let quota = |val| json!({"prefix": "osd pool set-quota", "pool": "data", "field": "max_objects", "val": val});
     c.command(&json!({"prefix": "osd set", "key": "nodown"}));
     c.world.power_loss(c.osds[1 - primary]);
     append(&mut c, "x");
@@ -163,11 +181,47 @@ fn nor_are_those_of_a_client_that_waits_until_its_pool_has_space() {
     c.kill_osd(primary);
     c.start_all();
     c.run(100);
-    let removal = ObjectOp { oid: "b".into(), ..object(&c) }.remove_to_free_space();
-    for _ in 0..100 {
-        c.ask(Request::Op(Box::new(removal.clone())));
-    }
+    remove_often(&mut c, 100);
     c.command(&quota("0"));
     c.run(30);
     assert_eq!(read(&mut c), "x");
+}
+
+/// Bursts of numbered appends between faults, none of which keeps the client from its cluster.
+fn append_during_faults(seed: u64) {
+    let mut rng = Rng::new(seed);
+    let (mut c, _) = forgetful_cluster(rng.between(1, 2) as usize, 1);
+    let (mut expected, mut last) = (String::from("start,"), append(&mut c, "start,"));
+    let mut last_removal = last;
+    for step in 0..40 {
+        let osd = *rng.pick(&c.osds);
+        match rng.below(14) {
+            // No more are in flight than a busy PG remembers.
+            0..3 if c.wait_reply(last, Duration::ZERO) => (0..rng.between(1, 40)).for_each(|n| {
+                let text = format!("{step}.{n},");
+                expected += &text;
+                last = c.post(Request::Op(Box::new(object(&c).append(text.into()))));
+            }),
+            0..6 if c.wait_reply(last_removal, Duration::ZERO) => last_removal = remove_often(&mut c, 150),
+            0..6 => c.start_all(),
+            6 => c.world.crash(osd),
+            7 => c.world.power_loss(osd),
+            8 => c.world.hang_disk(osd, Duration::from_secs(10)),
+            9..11 => c.world.start_if_down(osd),
+            11..13 => drop(c.command(&quota(if rng.percent(50) { "1" } else { "0" }))),
+            _ => drop(c.command(&json!({"prefix": if rng.percent(40) { "osd pause" } else { "osd unpause" }}))),
+        }
+        c.run(*rng.pick(&[0, 0, 0, 0, 1, 1, 10, 70]));
+    }
+    c.start_all();
+    c.command(&quota("0"));
+    c.command(&json!({"prefix": "osd unpause"}));
+    assert!(c.wait_reply(last, Duration::from_secs(300)), "seed {seed}: the last append was not answered");
+    assert_eq!(read(&mut c), expected, "seed {seed}");
+}
+
+#[test]
+fn appends_are_applied_once_and_in_order_during_random_faults() {
+    let seeds = std::env::var("SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(20);
+    (0..seeds).for_each(append_during_faults);
 }
