@@ -89,8 +89,11 @@ enum Outcome {
     Intact,
     Restored,
     Zeroed(IntervalSet),
-    /// These ranges would be lost, and the operator has not accepted that.
-    Unconfirmed(IntervalSet),
+    /// These ranges would be lost, and the operator has not accepted that. Reverting to an `older` copy may lose less.
+    Unconfirmed {
+        lost: IntervalSet,
+        older: Option<(OsdId, EVersion)>,
+    },
     NoCopy,
     Failed(String),
 }
@@ -286,10 +289,15 @@ impl Counts {
             Outcome::Zeroed(lost) => {
                 (&mut self.zeroed, Some((Level::Error, format!("{} replaced by zeros", describe_ranges(lost)))))
             }
-            Outcome::Unconfirmed(lost) => (
-                &mut self.unconfirmed,
-                Some((Level::Error, format!("{} unreadable in every copy", describe_ranges(lost)))),
-            ),
+            Outcome::Unconfirmed { lost, older } => {
+                let mut text = format!("{} unreadable in every copy", describe_ranges(lost));
+                if let Some((osd, version)) = older {
+                    text += &format!(
+                        "; osd.{osd} has the older version {version}, so `mark_unfound_lost revert` may lose less"
+                    );
+                }
+                (&mut self.unconfirmed, Some((Level::Error, text)))
+            }
             // There may be thousands, and `list_unfound` names them.
             Outcome::NoCopy => (&mut self.no_copy, None),
             Outcome::Failed(why) => (&mut self.failed, Some((Level::Error, format!("failed: {why}")))),

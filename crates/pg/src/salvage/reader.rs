@@ -1,13 +1,14 @@
 //! Decides which copy of a damaged object is asked for what.
 //!
 //! First every possible source is asked for the attributes, which shows who has the object. The omap and the data follow, in
-//! order. A range that no copy can read is asked for again in smaller parts, and only a single block is ever given up.
+//! order. A range that no copy can read is asked for again in smaller parts, and at most a block is given up at a time.
+//! Of that block, the bytes are still taken that an older copy or a neighbour has in common with it.
 
 use std::collections::VecDeque;
 
 use messages::{ObjectRecoveryInfo, ObjectRecoveryProgress, PullOp, PushOp};
 use sorted::SortedSet;
-use types::{HObject, IntervalSet, OsdId, crc32c, object_flag};
+use types::{EVersion, HObject, IntervalSet, OsdId, crc32c, object_flag};
 
 use super::sources::Source;
 use crate::replicated::{has_sound_attrs, is_sane};
@@ -123,6 +124,12 @@ impl Reader {
         self.whole_copies().filter(|osd| !self.failed.contains(osd))
     }
 
+    /// The newest of the copies that have missed writes.
+    pub fn older_copy(&self) -> Option<(OsdId, EVersion)> {
+        let older = self.holders.iter().filter(|source| source.shared.is_some() && source.soid == self.soid);
+        older.map(|source| (source.osd, source.version)).max_by_key(|(_, version)| *version)
+    }
+
     fn whole_copies(&self) -> impl Iterator<Item = OsdId> {
         self.holders.iter().filter(|source| source.shared.is_none()).map(|source| source.osd)
     }
@@ -149,8 +156,18 @@ impl Reader {
     }
 
     fn read_end(&self) -> u64 {
-        let size = READ_SIZES[self.failed_ends.len()];
-        (self.progress.data_recovered_to + 1).next_multiple_of(size).min(self.info.size)
+        let end_of = |size| (self.progress.data_recovered_to + 1).next_multiple_of(size).min(self.info.size);
+        match READ_SIZES.get(self.failed_ends.len()) {
+            Some(size) => end_of(*size),
+            None => end_of(BLOCK).min(self.next_shared_edge()),
+        }
+    }
+
+    /// The next offset at which a range begins or ends that a holder shares.
+    fn next_shared_edge(&self) -> u64 {
+        let ranges = self.holders.iter().filter_map(|source| source.shared.as_ref()).flat_map(IntervalSet::iter);
+        let edges = ranges.flat_map(|(off, len)| [off, off + len]);
+        edges.filter(|edge| *edge > self.progress.data_recovered_to).min().unwrap_or(u64::MAX)
     }
 
     fn read_failed(&mut self) {
@@ -162,7 +179,8 @@ impl Reader {
         if self.turn < self.holders.len() || !self.progress.omap_complete {
             return;
         }
-        if READ_SIZES[self.failed_ends.len()] == BLOCK {
+        let is_within_block = READ_SIZES.get(self.failed_ends.len()).is_none_or(|size| *size == BLOCK);
+        if is_within_block && self.next_shared_edge() >= end {
             self.lost.insert(at, end - at);
             self.advance_to(end);
         } else {

@@ -658,7 +658,7 @@ fn play(text: &str) -> String {
             }
             let words: Vec<&str> = command.split_whitespace().collect();
             if let Some(answer) = run(&mut c, &words) {
-                let _ = write!(out, " -> {answer}");
+                let _ = write!(out, " -> {}", answer.replace('\0', "\\0"));
             }
         }
         eprintln!("{}", out.lines().last().unwrap_or_default());
