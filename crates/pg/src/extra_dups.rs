@@ -106,16 +106,14 @@ impl PgCopy {
         }
     }
 
-    /// The epoch before which requests are kept for paused clients, if there are such requests.
-    fn paused_since(&self, now: Duration) -> Option<Epoch> {
-        let pause = &self.extra_dups.pause;
-        let epoch = match self.map.test_flag(osdmap_flag::PAUSEWR) {
-            true => Epoch::MAX,
-            false => pause.flag_cleared.max(self.info.history.last_epoch_marked_full),
-        };
-        let may_resend =
-            || epoch == Epoch::MAX || now < pause.until || self.is_full_in(&self.map) || !self.enough_members();
-        (epoch > 0 && may_resend() && self.log.reaches_before(epoch)).then_some(epoch)
+    /// The epochs before which requests are kept for paused clients, if there are such requests: one for each kind of pause.
+    fn paused_since(&self, now: Duration) -> Option<[Epoch; 2]> {
+        let (pause, has_flag) = (&self.extra_dups.pause, self.map.test_flag(osdmap_flag::PAUSEWR));
+        let flag_cleared = if has_flag { Epoch::MAX } else { pause.flag_cleared };
+        let marked_full = self.info.history.last_epoch_marked_full;
+        let last = flag_cleared.max(marked_full);
+        let may_resend = || has_flag || now < pause.until || self.is_full_in(&self.map) || !self.enough_members();
+        (last > 0 && may_resend() && self.log.reaches_before(last)).then_some([flag_cleared, marked_full])
     }
 
     pub(crate) fn dups_tracked(&self, env: &Env) -> usize {
@@ -138,13 +136,13 @@ impl PgCopy {
             *recent = Some(Periods { previous, current, ends: env.now.mono + PERIOD });
         }
         let tracked = self.dups_tracked(env);
-        let Some(epoch) = self.paused_since(env.now.mono) else { return self.log.trim(to, tracked) };
+        let Some(epochs) = self.paused_since(env.now.mono) else { return self.log.trim(to, tracked) };
         self.log.trim(to, usize::MAX);
         let (usual, extra) = (env.cfg.pg_log_dups_tracked, &mut self.extra_dups);
         if extra.pause.trim_at <= current {
             extra.pause.trim_at = current + (usual / TRIMS_WHILE_PAUSED) as u64;
             let kept_max = usual.saturating_mul(env.cfg.busy_dups_factor).saturating_add(extra.count);
-            self.log.trim_dups_except_before(epoch, kept_max, tracked);
+            self.log.trim_dups_except_before(epochs, kept_max, tracked);
         }
     }
 }

@@ -221,14 +221,14 @@ impl PgLog {
         self.tail = self.tail.max(to);
     }
 
-    /// Forgets the dups that [`Self::trim`] would, except for the last `kept_max` of those before an epoch. Takes as long as
+    /// Forgets the dups that [`Self::trim`] would, except for the last `kept_max` before each of two epochs. Takes as long as
     /// there are entries and dups.
-    pub fn trim_dups_except_before(&mut self, epoch: Epoch, kept_max: usize, dups_tracked: usize) {
+    pub fn trim_dups_except_before(&mut self, epochs: [Epoch; 2], kept_max: usize, dups_tracked: usize) {
         let oldest_dup = self.head.version.saturating_sub(dups_tracked as u64);
-        let before = self.dups.partition_point(|d| d.version.epoch < epoch);
-        let kept = before.saturating_sub(kept_max)..before;
+        let ends = epochs.map(|epoch| self.dups.partition_point(|d| d.version.epoch < epoch));
+        let kept = ends.map(|end| end.saturating_sub(kept_max)..end);
         for (at, d) in self.dups.take_all().into_iter().enumerate() {
-            if kept.contains(&at) || d.version.version >= oldest_dup {
+            if kept.iter().any(|range| range.contains(&at)) || d.version.version >= oldest_dup {
                 self.dups.push_back(d);
             } else {
                 self.changed_dups.push(dup_id(&d));
@@ -570,7 +570,7 @@ mod tests {
         let known = |l: &PgLog| (1..=12).filter(|n| l.request(&entry(*n).reqid).is_some()).collect::<Vec<_>>();
         assert_eq!(known(&l).len(), 11);
         l.take_changes();
-        l.trim_dups_except_before(2, 3, 2);
+        l.trim_dups_except_before([0, 2], 3, 2);
         assert_eq!(known(&l), [3, 4, 5, 10, 11, 12]);
         assert_eq!(l.take_changes().remove.len(), 6);
     }
