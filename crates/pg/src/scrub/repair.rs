@@ -280,7 +280,9 @@ impl Primary {
         if let Some(results) = &mut self.scrub.results {
             results.remove(soid);
         }
-        pg.count_repaired(repair.shallow, repair.deep, replaced);
+        // Peering can cancel the scrub that has to follow a rollback, so the PG stays inconsistent until then.
+        let deep_min = self.scrub.later_writes.has_rollbacks().into();
+        pg.count_repaired(repair, deep_min, replaced);
         if replaced && !bad.is_empty() {
             self.scrub.repairs.replaced(repair);
             if !is_delete && bad.contains(&pg.whoami) {
@@ -331,11 +333,11 @@ impl Scrub {
 }
 
 impl PgCopy {
-    /// Removes the errors of a repaired object from the statistics.
-    fn count_repaired(&mut self, shallow: u32, deep: u32, replaced: bool) {
+    /// Removes the errors of a repaired object from the statistics, but leaves at least `deep_min` deep ones.
+    fn count_repaired(&mut self, repair: &Repair, deep_min: i64, replaced: bool) {
         let sum = &mut self.info.stats.stats.sum;
-        sum.num_shallow_scrub_errors = (sum.num_shallow_scrub_errors - i64::from(shallow)).max(0);
-        sum.num_deep_scrub_errors = (sum.num_deep_scrub_errors - i64::from(deep)).max(0);
+        sum.num_shallow_scrub_errors = (sum.num_shallow_scrub_errors - i64::from(repair.shallow)).max(0);
+        sum.num_deep_scrub_errors = (sum.num_deep_scrub_errors - i64::from(repair.deep)).max(deep_min);
         sum.num_scrub_errors = sum.num_shallow_scrub_errors + sum.num_deep_scrub_errors;
         sum.num_objects_repaired += i64::from(replaced);
         self.dirty.info = true;
