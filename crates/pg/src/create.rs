@@ -119,7 +119,7 @@ impl Pg {
         pg.past = stored.past;
         pg.log = stored.log;
         pg.missing = stored.missing;
-        pg.recently_purged = stored.recently_purged;
+        pg.load_purged_snaps(stored.recently_purged);
         pg.persisted_epoch = stored.epoch;
         if !stored.deleting {
             pg.drop_leftovers(env)?;

@@ -197,6 +197,13 @@ impl PgCopy {
         persist::write_purged(self.id, &self.recently_purged, &mut self.txn);
     }
 
+    /// Those that were stored although they are not among the newest must have been purged last.
+    pub(crate) fn load_purged_snaps(&mut self, stored: IntervalSet) {
+        let older = stored.iter().rev().skip(RECENTLY_PURGED_MAX);
+        self.last_purged = older.take(RECENTLY_PURGED_MAX).map(|(first, _)| first).collect();
+        self.recently_purged = stored;
+    }
+
     /// Removes from the snapshots of a new write those that [`Self::note_purged_snaps`] has seen.
     pub(crate) fn drop_purged_snaps(&self, snaps: &mut Vec<SnapId>) {
         snaps.retain(|snap| !self.recently_purged.contains(*snap));
