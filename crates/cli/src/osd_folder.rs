@@ -157,6 +157,14 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
              run `spirula start {daemon} --dir {dir}`"
         ),
     };
+    let other = |why: String| {
+        // The store's errors keep only the text. `repair` finds nothing if the disk refuses only writes.
+        let first = match why.contains(&std::io::Error::from_raw_os_error(libc::EIO).to_string()) {
+            true => "the disk is failing, or is a thin volume without space: check `dmesg`; if it has lost data, ",
+            false => "",
+        };
+        format!("{at}: {why}; {first}`spirula store repair --dir {}` says what helps", data.display())
+    };
     let io = |e: &std::io::Error| match e.kind() {
         ErrorKind::PermissionDenied => format!("{at}: {e}; {}", owner(&data)),
         ErrorKind::StorageFull => full(e),
@@ -165,7 +173,7 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
             Ok(disk) => format!("{} {UNREADABLE}: {e}{}", disk.display(), replace_disk(dir, daemon)),
             Err(_) => format!("{at} {UNREADABLE}: {e}{}", replace_disk(dir, daemon)),
         },
-        _ => format!("{at}: {e}; `spirula store repair --dir {}` says what helps", data.display()),
+        _ => other(e.to_string()),
     };
     match error {
         OpenError::Io(e) | OpenError::Superblock(SuperblockError::Io(e)) => io(e),
@@ -192,7 +200,7 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         OpenError::Wal(e @ (WalError::Foreign | WalError::OldLog | WalError::OldMetadata)) => {
             format!("{at}: {e}; nothing was changed; put back the right one, or {}", replace_store(dir, daemon))
         }
-        _ => format!("{at}: {}; `spirula store repair --dir {}` says what helps", error_chain(error), data.display()),
+        _ => other(error_chain(error)),
     }
 }
 
@@ -283,6 +291,16 @@ mod tests {
         let moved = check_mounted(&data).is_ok();
         std::fs::remove_dir_all(&data).unwrap();
         assert_eq!([mounted, missing, moved], [true, false, true]);
+    }
+
+    #[test]
+    fn an_io_error_is_blamed_on_the_disk_whichever_part_of_the_store_reports_it() {
+        let dir = ClusterDir::new(Path::new("cluster")).unwrap();
+        let blames_disk = |error: OpenError| why_not_open(&error, &dir, &Daemon::Osd(3)).contains("check `dmesg`");
+        let eio = format!("block: {}", std::io::Error::from_raw_os_error(libc::EIO));
+        assert!(blames_disk(std::io::Error::other(eio.clone()).into()));
+        assert!(blames_disk(KvError::Db(eio.clone()).into()) && blames_disk(OpenError::Recovery(eio)));
+        assert!(!blames_disk(OpenError::BlocksBeyondEnd));
     }
 
     #[test]
