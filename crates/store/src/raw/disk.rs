@@ -158,14 +158,30 @@ pub fn write_through(file: &File, mut off: u64, mut data: &[u8]) -> io::Result<(
     Ok(())
 }
 
-/// Discards a range; `false` if the device does not support it.
+/// The smallest unit that a block device can address.
+fn sector_size(file: &File) -> io::Result<u64> {
+    let mut size: libc::c_uint = 0;
+    // SAFETY: the kernel writes an `int` to `size`, which lives until the call returns. The descriptor is open as long as
+    // `file` is.
+    match unsafe { libc::ioctl(file.as_raw_fd(), libc::BLKSSZGET, &raw mut size) } {
+        0 => Ok(size.into()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Discards a range, or the whole sectors in it if those are larger than our blocks; `false` if the device does not support it.
 pub fn discard(file: &File, kind: Kind, off: u64, len: u64) -> io::Result<bool> {
     /// `BLKDISCARD`, which has the same number on every architecture that the standard library supports on Linux, except
     /// for some on which the direction bits differ; those answer with ENOTTY.
     const BLKDISCARD: u32 = 0x1277;
     let result = match kind {
         Kind::Block => {
-            let range = [off, len];
+            let sector = sector_size(file)?;
+            let (start, end) = (off.next_multiple_of(sector), (off + len) / sector * sector);
+            if end <= start {
+                return Ok(true);
+            }
+            let range = [start, end - start];
             // SAFETY: the kernel reads two numbers of 64 bits from `range`, which lives until the call returns. The
             // descriptor is open as long as `file` is.
             unsafe { libc::ioctl(file.as_raw_fd(), BLKDISCARD as _, range.as_ptr()) }
