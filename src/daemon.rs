@@ -80,12 +80,6 @@ fn osd_size(common: &Common) -> u64 {
     option(common, "bluestore_block_size").and_then(options::parse_size).unwrap_or(10 << 30)
 }
 
-/// Whether a store tells its device or file system which space is free.
-fn discards(common: &Common) -> Result<bool> {
-    const NAME: &str = "bdev_enable_discard";
-    Ok(config_with(common, NAME)?.bool(NAME))
-}
-
 /// The settings in `ceph.conf` that monitors and OSDs need.
 struct Common {
     conf: Conf,
@@ -483,7 +477,8 @@ fn open_store(
     osd_folder::remember_mount(&dir.data(owner));
     // It may just have been moved here.
     store::durable::sync_folder(&dir.data(owner)).map_err(|e| explain(e.into()))?;
-    let mut options = store::Options { discard: discards(common)?, ..store::Options::default() };
+    let discard = cli::conf::discards(&common.conf, &owner.to_string());
+    let mut options = store::Options { discard, ..store::Options::default() };
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);

@@ -54,7 +54,7 @@ fn mkfs_for(cluster: &ClusterDir, osd: &Path, id: i32, devices: &DevicePaths) ->
     let conf = cluster.conf()?;
     let fsid = conf.get("global", "fsid").context("ceph.conf has no fsid")?;
     let meta = [("daemon".to_owned(), Daemon::Osd(id).to_string()), ("fsid".to_owned(), fsid.to_owned())].into();
-    Ok(Store::mkfs_on(devices, osd, uuid, meta)?)
+    Ok(Store::mkfs_on(devices, osd, uuid, meta, cli::conf::discards(&conf, &Daemon::Osd(id).to_string()))?)
 }
 
 /// Discards all free space.

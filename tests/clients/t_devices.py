@@ -37,11 +37,11 @@ class Disks:
     def file(self, name: str) -> str:
         return os.path.join(self.folder.name, name)
 
-    def make(self, name: str, size: int) -> str:
+    def make(self, name: str, size: int, sector: int = 512) -> str:
         with open(self.file(name), 'wb') as f:
             f.truncate(size)
         try:
-            made = run(['losetup', '--find', '--show', self.file(name)])
+            made = run(['losetup', '--find', '--show', '--sector-size', str(sector), self.file(name)])
         except FileNotFoundError:
             return self.file(name)
         if made.rc != 0:
@@ -155,6 +155,35 @@ def a_device_with_a_file_system_is_refused_until_it_is_wiped(t):
         c.start('osd.1')
         c.wait('the new OSD', lambda: c.json('osd', 'stat')['num_up_osds'] == 2)
         assert 'ceph_bluestore' in c.run('blkid', '-p', disk).text, 'other programs see that it is used'
+
+
+@test
+def a_new_store_keeps_a_volume_allocated_if_discard_is_off(t):
+    with Disks() as disks, Lab(t.binary, ['--osds', '1']) as c:
+        with open(c.conf, 'a') as conf:
+            conf.write('[osd.2]\nbdev_enable_discard = false\n')
+        for osd, name in (1, 'thin'), (2, 'thick'):
+            disk = disks.make(name, 128 * MIB)
+            c.run('fallocate', '--length', 128 * MIB, disks.file(name))
+            c.store('mkfs', '--dir', c.osd(osd), '--block', disk)
+        assert disks.taken('thin') < 64 * MIB and disks.taken('thick') >= 128 * MIB
+
+
+@test
+def a_device_whose_sectors_are_larger_than_a_block_is_trimmed(t):
+    with Disks() as disks, Lab(t.binary, ['--osds', '1']) as c:
+        disk = disks.make('disk', 128 * MIB, sector=65536)
+        if disk not in disks.loops:
+            raise Skip('there are no loop devices with such sectors')
+        # If another `losetup` had it open meanwhile, the kernel fails all reads until that has closed it.
+        c.wait('the new block size', lambda: c.run('blockdev', '--getbsz', disk).text.strip() == '65536')
+        c.store('mkfs', '--dir', c.osd(1), '--block', disk)
+        c.start('osd.1')
+        c.stop('osd.1')
+        c.run('fallocate', '--length', 128 * MIB, disks.file('disk'))
+        c.store('trim', '--dir', c.osd(1))
+        assert disks.taken('disk') < 64 * MIB
+        c.store('fsck', '--dir', c.osd(1))
 
 
 @test

@@ -44,7 +44,18 @@ pub fn monitors(conf: &Conf, who: &str) -> Result<Vec<EntityAddr>> {
 
 /// Whether daemons accept clients of messenger v1, with this value of `ms_bind_msgr1`.
 pub fn accepts_v1(value: Option<&str>) -> bool {
-    let checked = value.and_then(|value| options::find("ms_bind_msgr1")?.check(value).ok());
+    is_on("ms_bind_msgr1", value)
+}
+
+/// Whether a daemon's store tells its device or file system which space is free.
+pub fn discards(conf: &Conf, who: &str) -> bool {
+    const NAME: &str = "bdev_enable_discard";
+    is_on(NAME, conf.get(who, NAME))
+}
+
+/// For an option that is on by default. An invalid value is ignored.
+fn is_on(name: &str, value: Option<&str>) -> bool {
+    let checked = value.and_then(|value| options::find(name)?.check(value).ok());
     checked.is_none_or(|value| value == "true")
 }
 

@@ -536,7 +536,7 @@ impl SimDisk {
         let len_of = |role| others.iter().find(|(r, _)| *r == role).map_or(0, |(_, len)| *len);
         let mut disk = Self::with(None, [size, len_of(Role::Wal), len_of(Role::Db)].map(content));
         disk.raw = Some(others.iter().map(|(role, _)| *role).collect());
-        let formatted = disk.disks().format(Uuid::from_random([9; 16]), ring, 7, 1, Default::default());
+        let formatted = disk.disks().format(Uuid::from_random([9; 16]), ring, 7, 1, Default::default(), true);
         formatted.expect("the disk is large enough, and nothing fails yet");
         disk
     }

@@ -184,7 +184,8 @@ impl Store {
         Ok(Superblock { uuid, size, wal_ring, log_tag, meta }.write(dir)?)
     }
 
-    /// Creates a store on raw devices. `dir`, which may exist, gets links to them.
+    /// Creates a store on raw devices. `dir`, which may exist, gets links to them. With `discard`, all their space is
+    /// discarded first.
     ///
     /// # Errors
     /// A device is in use, too small, or holds something; nothing is changed then.
@@ -193,13 +194,14 @@ impl Store {
         dir: &Path,
         uuid: Uuid,
         meta: SortedMap<String, String>,
+        discard: bool,
     ) -> Result<(), OpenError> {
         durable::create_dir_all(dir)?;
         let _lock = superblock::lock(dir)?;
         if dir.join("superblock").exists() || raw::is_linked(dir) && Superblock::read(dir).is_ok() {
             return Err(OpenError::Exists);
         }
-        raw::mkfs(dir, uuid, devices, meta)
+        raw::mkfs(dir, uuid, devices, meta, discard)
     }
 
     /// Raises the maximum size of the store in `dir`, which must not be in use. A store cannot shrink, since its data

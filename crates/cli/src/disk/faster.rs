@@ -226,7 +226,7 @@ mod tests {
         });
         let [old, new] = [1, 2].map(|byte| types::Uuid::from_random([byte; 16]));
         let devices = store::DevicePaths { block, db: Some(db.clone()), wal: None };
-        store::Store::mkfs_on(&devices, &data, old, [].into()).expect("they are empty");
+        store::Store::mkfs_on(&devices, &data, old, [].into(), true).expect("they are empty");
         fs::remove_file(data.join("block.db")).expect("it is linked");
         let used = [old, new].map(|uuid| {
             fs::write(data.join("uuid"), format!("{uuid}\n")).expect("there is space");

@@ -280,7 +280,8 @@ fn attach_device(dir: &ClusterDir, device: &Path, osd: i32, uuid: &str, faster: 
         let of = |role| faster.iter().find(|(of, _)| *of == role).map(|(_, device)| stable_name(device));
         let meta = [("daemon".to_owned(), daemon.to_string()), ("fsid".to_owned(), fsid_of(dir)?)].into();
         let devices = DevicePaths { block: stable, wal: of(Role::Wal), db: of(Role::Db) };
-        Store::mkfs_on(&devices, &data, uuid.parse::<Uuid>().map_err(anyhow::Error::msg)?, meta)?;
+        let discard = crate::conf::discards(&dir.conf()?, &daemon.to_string());
+        Store::mkfs_on(&devices, &data, uuid.parse::<Uuid>().map_err(anyhow::Error::msg)?, meta, discard)?;
     }
     let _ = fs::remove_file(pending(dir, device));
     Ok(())
@@ -337,7 +338,7 @@ mod tests {
         let [old, db, new] = [("old", 100 << 20), ("db", 100 << 20), ("new", 1 << 20)].map(|(n, size)| device(n, size));
         let meta = [("daemon".to_owned(), "osd.3".to_owned()), ("fsid".to_owned(), "f".to_owned())].into();
         let devices = DevicePaths { block: old, db: Some(db.clone()), wal: None };
-        Store::mkfs_on(&devices, &root.join("before"), Uuid::from_random([1; 16]), meta).expect("they are empty");
+        Store::mkfs_on(&devices, &root.join("before"), Uuid::from_random([1; 16]), meta, true).expect("they are empty");
 
         // The new disk is too small for a store, so that the command ends after it has erased the old metadata.
         let uuid = Uuid::from_random([2; 16]).to_string();
@@ -387,7 +388,7 @@ mod tests {
         let blank = || fs::File::create(&disk).and_then(|file| file.set_len(100 << 20)).expect("there is space");
         blank();
         let devices = DevicePaths { block: disk.clone(), db: None, wal: None };
-        Store::mkfs_on(&devices, &data, Uuid::from_random([1; 16]), [].into()).expect("the disk is empty");
+        Store::mkfs_on(&devices, &data, Uuid::from_random([1; 16]), [].into(), true).expect("the disk is empty");
         let place = Place::Device(fs::canonicalize(&disk).expect("it exists"));
         let before = place.user(&dir);
         blank();

@@ -129,7 +129,7 @@ mod tests {
             let disk = &disks[usize::from(osd)];
             fs::File::create(disk).and_then(|file| file.set_len(100 << 20)).expect("there is space");
             let devices = DevicePaths { block: disk.clone(), db: None, wal: None };
-            Store::mkfs_on(&devices, &data, uuid, [].into()).expect("the disk is empty");
+            Store::mkfs_on(&devices, &data, uuid, [].into(), true).expect("the disk is empty");
             fs::write(data.join("uuid"), format!("{uuid}\n")).expect("there is space");
             data
         });
@@ -178,7 +178,8 @@ mod tests {
         fs::create_dir_all(&lab).unwrap();
         let (data, disk, uuid) = (lab.join("osd.0"), lab.join("vda"), Uuid::from_random([1; 16]));
         fs::File::create(&disk).unwrap().set_len(64 << 20).unwrap();
-        Store::mkfs_on(&DevicePaths { block: disk.clone(), db: None, wal: None }, &data, uuid, [].into()).unwrap();
+        Store::mkfs_on(&DevicePaths { block: disk.clone(), db: None, wal: None }, &data, uuid, [].into(), true)
+            .unwrap();
         fs::write(data.join("uuid"), format!("{uuid}\n")).unwrap();
         let start = || relink_among(&data, false, &Vec::new).map_err(|e| e.to_string());
         start().unwrap();
@@ -207,7 +208,7 @@ mod tests {
             disks.iter().for_each(|disk| fs::File::create(disk).unwrap().set_len(64 << 20).unwrap());
             links.iter().for_each(|link| _ = fs::remove_file(link));
             let devices = DevicePaths { block: disks[0].clone(), db: Some(disks[1].clone()), wal: None };
-            Store::mkfs_on(&devices, &data, uuid, [].into()).unwrap();
+            Store::mkfs_on(&devices, &data, uuid, [].into(), true).unwrap();
         }
         fs::write(data.join("uuid"), format!("{uuid}\n")).unwrap();
         let start = |attached: &[PathBuf]| {
@@ -234,7 +235,7 @@ mod tests {
         let [data, block, db, copy, moved] = ["ceph-0", "vda", "vdb", "vdc", "vdd"].map(|name| lab.join(name));
         [&block, &db].iter().for_each(|disk| fs::File::create(disk).unwrap().set_len(64 << 20).unwrap());
         let (uuid, devices) = (Uuid::from_random([1; 16]), DevicePaths { block, db: Some(db.clone()), wal: None });
-        Store::mkfs_on(&devices, &data, uuid, [].into()).unwrap();
+        Store::mkfs_on(&devices, &data, uuid, [].into(), true).unwrap();
         fs::write(data.join("uuid"), format!("{uuid}\n")).unwrap();
         fs::copy(&db, &copy).unwrap();
         Store::open_unthreaded(&data, store::Options::default()).unwrap();

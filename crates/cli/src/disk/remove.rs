@@ -224,7 +224,7 @@ mod tests {
             fs::write(data.join("uuid"), format!("{uuid}\n")).expect("there is space");
             let meta = [("daemon".to_owned(), format!("osd.{osd}"))].into();
             let devices = DevicePaths { block: block.clone(), ..DevicePaths::default() };
-            Store::mkfs_on(&devices, &data, uuid, meta).expect("the disk is empty");
+            Store::mkfs_on(&devices, &data, uuid, meta, true).expect("the disk is empty");
             (data, block)
         });
         let swapped = wipe(&first.0, &second.1);
@@ -275,7 +275,7 @@ mod tests {
         fs::File::create(&block).unwrap().set_len(100 << 20).unwrap();
         fs::write(data.join("uuid"), uuid.to_string()).unwrap();
         let meta = [("fsid".to_owned(), "g".to_owned())].into();
-        Store::mkfs_on(&DevicePaths { block, ..DevicePaths::default() }, &data, uuid, meta).unwrap();
+        Store::mkfs_on(&DevicePaths { block, ..DevicePaths::default() }, &data, uuid, meta, true).unwrap();
         let refused = rm(&dir, "osd.3", true).unwrap_err().to_string();
         let _ = fs::remove_dir_all(&root);
         assert!(refused.contains("belongs to cluster g"), "{refused}");

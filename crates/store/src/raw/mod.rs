@@ -180,6 +180,7 @@ impl Disks {
         log_tag: u64,
         created: u64,
         meta: SortedMap<String, String>,
+        discard: bool,
     ) -> Result<(), OpenError> {
         let others: Vec<Role> = self.0.iter().map(|(role, ..)| *role).filter(|role| *role != Role::Block).collect();
         let label = |role: Role, device: &dyn BlockDevice| {
@@ -196,7 +197,9 @@ impl Disks {
                 has_signature: true,
             }
         };
-        self.0.iter().for_each(|(.., device)| discard::all(&**device));
+        if discard {
+            self.0.iter().for_each(|(.., device)| discard::all(&**device));
+        }
         // What an earlier store with the same UUID logged must not be replayed.
         segments::fill_with_zeros(&**self.log(), LOG_AT, ring)?;
         self.log().sync()?;
@@ -415,7 +418,13 @@ pub fn grow(dir: &Path) -> Result<u64, OpenError> {
 }
 
 /// Creates a store on these devices, and links to them in `dir`, which must be locked.
-pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String, String>) -> Result<(), OpenError> {
+pub fn mkfs(
+    dir: &Path,
+    uuid: Uuid,
+    paths: &DevicePaths,
+    meta: SortedMap<String, String>,
+    discard: bool,
+) -> Result<(), OpenError> {
     let real = |path: &Path| path.canonicalize().ok();
     for (i, (_, path)) in paths.all().enumerate() {
         check_is_no_own_link(dir, path)?;
@@ -449,5 +458,5 @@ pub fn mkfs(dir: &Path, uuid: Uuid, paths: &DevicePaths, meta: SortedMap<String,
         (None, Some(_)) => (log_space / 4).min(LOG_MAX),
         (None, None) => Geometry::new(uuid, disks.block().len()).wal_ring,
     };
-    disks.format(uuid, ring / BLOCK * BLOCK, log_tag, created, meta)
+    disks.format(uuid, ring / BLOCK * BLOCK, log_tag, created, meta, discard)
 }

@@ -37,7 +37,7 @@ impl Lab {
     fn mkfs(&self, osd: &str, devices: &DevicePaths) -> Result<PathBuf, String> {
         let meta: SortedMap<_, _> = [("daemon".to_owned(), osd.to_owned()), ("fsid".to_owned(), "f".to_owned())].into();
         let uuid = Uuid::from_random([osd.len() as u8; 16]);
-        let made = Store::mkfs_on(devices, &self.path(osd), uuid, meta);
+        let made = Store::mkfs_on(devices, &self.path(osd), uuid, meta, true);
         made.map(|()| self.path(osd)).map_err(|e| types::error_chain(&e))
     }
 
