@@ -124,10 +124,12 @@ impl Reader {
         self.whole_copies().filter(|osd| !self.failed.contains(osd))
     }
 
-    /// The newest of the copies that have missed writes.
+    /// The newest of the copies that have missed writes, unless it has failed a read too.
     pub fn older_copy(&self) -> Option<(OsdId, EVersion)> {
         let older = self.holders.iter().filter(|source| source.shared.is_some() && source.soid == self.soid);
-        older.map(|source| (source.osd, source.version)).max_by_key(|(_, version)| *version)
+        let is_readable = |source: &&Source| !self.failed.contains(&source.osd);
+        let newest = older.max_by_key(|source| (source.version, is_readable(source)));
+        newest.filter(is_readable).map(|source| (source.osd, source.version))
     }
 
     fn whole_copies(&self) -> impl Iterator<Item = OsdId> {

@@ -53,7 +53,8 @@ impl Primary {
             return Step::failed(format!("osd.{osd} may have a better copy: start it, or declare it lost"));
         }
         if has_zeros && !may_zero {
-            let older = reader.older_copy().filter(|_| self.missing_loc.is_unfound(soid));
+            // A revert would give up all other unfound objects as well.
+            let older = reader.older_copy().filter(|_| self.missing_loc.unfound().eq([soid]));
             return Step::Done(Outcome::Unconfirmed { lost: reader.lost.clone(), older });
         }
         if let Some(step) = self.recover_head_of(pg, env, soid) {
