@@ -139,17 +139,12 @@ fn option<'a>(common: &'a Common, name: &str) -> Option<&'a str> {
     common.options.iter().find(|(option, _)| option == name).map(|(_, value)| value.as_str())
 }
 
-/// The defaults, with the value that `ceph.conf` has for one option.
-fn config_with(common: &Common, name: &str) -> Result<options::Config> {
-    let mut config = options::Config::daemon();
-    option(common, name).map_or(Ok(()), |value| config.set(name, value, options::Source::File))?;
-    Ok(config)
-}
-
 /// The threads of an OSD that serve clients' connections beside its own.
 fn workers(common: &Common) -> Result<usize> {
     const NAME: &str = "ms_async_op_threads";
-    Ok(config_with(common, NAME)?.u64(NAME).saturating_sub(1) as usize)
+    let mut config = options::Config::daemon();
+    option(common, NAME).map_or(Ok(()), |value| config.set(NAME, value, options::Source::File))?;
+    Ok(config.u64(NAME).saturating_sub(1) as usize)
 }
 
 /// Binds the daemon's ports. They cannot be changed, so a program that uses one of them must be stopped.
@@ -477,7 +472,7 @@ fn open_store(
     osd_folder::remember_mount(&dir.data(owner));
     // It may just have been moved here.
     store::durable::sync_folder(&dir.data(owner)).map_err(|e| explain(e.into()))?;
-    let discard = cli::conf::discards(&common.conf, &owner.to_string());
+    let discard = conf::discards(&common.conf, &owner.to_string());
     let mut options = store::Options { discard, ..store::Options::default() };
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;
