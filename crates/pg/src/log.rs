@@ -51,7 +51,8 @@ pub struct PgLog {
     dups: BlockDeque<LogDup>,
     // Never iterated.
     requests: OnceLock<Requests>,
-    /// How many entries are about objects of this hash: whether there is any has to be known at once.
+    /// The last change of any object with this hash. Each request for an absent object looks there.
+    /// Whole versions would take three times the memory of their numbers' low bits.
     hashes: OnceLock<HashMap<u32, u32>>,
     changed: Vec<EVersion>,
     changed_dups: Vec<DupId>,
@@ -107,8 +108,9 @@ impl PgLog {
 
     /// The newest entry about an object.
     pub fn newest(&self, soid: &HObject) -> Option<&LogEntry> {
-        self.hashes().get(&soid.hash)?;
-        self.entries.iter().rev().find(|e| e.soid == *soid && !e.is_error())
+        let age = (self.head.version as u32).wrapping_sub(*self.hashes().get(&soid.hash)?);
+        let end = self.entries.partition_point(|e| e.version.version + u64::from(age) <= self.head.version);
+        self.entries.range(0..end).rfind(|e| e.soid == *soid && !e.is_error())
     }
 
     /// The version of the newest entry about each of some objects.
@@ -155,7 +157,9 @@ impl PgLog {
         assert!(entry.version > self.head, "{} after {}", entry.version, self.head);
         self.head = entry.version;
         self.changed.push(entry.version);
-        self.index_hash(&entry);
+        if let Some(hashes) = self.hashes.get_mut() {
+            hashes.extend(hash_and_version(&entry));
+        }
         if let Some(requests) = self.requests.get_mut() {
             index_requests(requests, &self.entries, &entry);
         }
@@ -169,13 +173,10 @@ impl PgLog {
         let mut divergent: Vec<LogEntry> =
             std::iter::from_fn(|| self.entries.pop_back_if(|e| e.version > head)).collect();
         divergent.reverse();
-        for e in &divergent {
-            self.changed.push(e.version);
-            self.unindex_hash(e);
-        }
+        self.changed.extend(divergent.iter().map(|e| e.version));
         if !divergent.is_empty() {
-            // An earlier entry may have the same request.
-            self.requests = OnceLock::new();
+            // An earlier entry may have the same request or hash.
+            (self.requests, self.hashes) = Default::default();
         }
         self.head = head;
         divergent
@@ -187,9 +188,9 @@ impl PgLog {
         for e in older.into_iter().rev() {
             self.changed.push(e.version);
             self.index_older_request(e.reqid, e.version);
-            self.index_hash(&e);
             self.entries.push_front(e);
         }
+        self.hashes = OnceLock::new();
         self.tail = tail;
         self.drop_overlapping_dups();
     }
@@ -354,8 +355,8 @@ impl PgLog {
         for e in child.entries.iter() {
             self.changed.push(e.version);
             self.unindex_requests(e);
-            self.unindex_hash(e);
         }
+        self.hashes = OnceLock::new();
         self.entries = ours.into();
         child
     }
@@ -394,28 +395,15 @@ impl PgLog {
     }
 
     fn hashes(&self) -> &HashMap<u32, u32> {
-        self.hashes.get_or_init(|| {
-            let mut hashes: HashMap<u32, u32> = HashMap::default();
-            for e in self.entries.iter() {
-                *hashes.entry(e.soid.hash).or_default() += 1;
-            }
-            hashes
-        })
+        self.hashes.get_or_init(|| self.entries.iter().filter_map(hash_and_version).collect())
     }
 
-    fn index_hash(&mut self, e: &LogEntry) {
-        if let Some(hashes) = self.hashes.get_mut() {
-            *hashes.entry(e.soid.hash).or_default() += 1;
-        }
-    }
-
+    /// Forgets the oldest entry.
     fn unindex_hash(&mut self, e: &LogEntry) {
-        let Some(hashes) = self.hashes.get_mut() else { return };
-        if let Some(count) = hashes.get_mut(&e.soid.hash) {
-            *count -= 1;
-            if *count == 0 {
-                hashes.remove(&e.soid.hash);
-            }
+        if let Some((hashes, (hash, version))) = self.hashes.get_mut().zip(hash_and_version(e))
+            && hashes.get(&hash) == Some(&version)
+        {
+            hashes.remove(&hash);
         }
     }
 
@@ -461,6 +449,11 @@ impl PgLog {
             }
         }
     }
+}
+
+/// `None` if the entry changes no object.
+fn hash_and_version(e: &LogEntry) -> Option<(u32, u32)> {
+    (!e.is_error()).then_some((e.soid.hash, e.version.version as u32))
 }
 
 /// Adds the requests of an entry that is newer than all that are indexed.
@@ -640,6 +633,25 @@ mod tests {
         }
         assert!(late.requests.get().is_none() && late.hashes.get().is_none());
         assert_eq!((late.requests(), late.hashes()), (early.requests(), early.hashes()));
+    }
+
+    #[test]
+    fn the_index_leads_to_the_newest_change_of_each_object_and_leaves_out_errors() {
+        let mut l = PgLog::default();
+        let objects: Vec<HObject> = (0..22).map(|n| about(1, n / 2).soid.with_snap((n % 2).into())).collect();
+        for v in (1 << 32) - 100..(1 << 32) + 100_u64 {
+            let op = if v % 3 == 0 { types::LogOp::Error } else { types::LogOp::Modify };
+            l.append(LogEntry { op, soid: objects[((v % 1000).pow(2) / 7 % 22) as usize].clone(), ..entry(v) });
+            l.trim(EVersion::new(1, v - 15), 0);
+            if v % 50 == 0 {
+                l.rewind(EVersion::new(1, v - 5));
+            }
+            for soid in &objects {
+                let mut changes = l.entries().filter(|e| e.soid.hash == soid.hash && !e.is_error()).rev().peekable();
+                assert_eq!(l.hashes().get(&soid.hash).copied(), changes.peek().map(|e| e.version.version as u32));
+                assert_eq!(l.newest(soid), changes.find(|e| e.soid == *soid));
+            }
+        }
     }
 
     #[test]
