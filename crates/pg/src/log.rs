@@ -222,19 +222,23 @@ impl PgLog {
         self.tail = self.tail.max(to);
     }
 
-    /// Forgets the dups that [`Self::trim`] would, except for the last `kept_max` before each of two epochs. Takes as long as
-    /// there are entries and dups.
+    /// Forgets the dups that [`Self::trim`] would, except for the last `kept_max` before each of two epochs.
+    /// It goes through all dups, so it is too slow for every write.
     pub fn trim_dups_except_before(&mut self, epochs: [Epoch; 2], kept_max: usize, dups_tracked: usize) {
         let oldest_dup = self.head.version.saturating_sub(dups_tracked as u64);
         let ends = epochs.map(|epoch| self.dups.partition_point(|d| d.version.epoch < epoch));
         let kept = ends.map(|end| end.saturating_sub(kept_max)..end);
-        for (at, d) in self.dups.take_all().into_iter().enumerate() {
-            if kept.iter().any(|range| range.contains(&at)) || d.version.version >= oldest_dup {
-                self.dups.push_back(d);
+        let mut all = std::mem::take(&mut self.dups);
+        // The newest first, since one that is kept may have the same request as a later one that is not.
+        while let Some(d) = all.pop_back_if(|_| true) {
+            if d.version.version >= oldest_dup {
+                self.dups.push_front(d);
+            } else if kept.iter().any(|range| range.contains(&all.len())) {
+                self.index_older_request(d.reqid, d.version);
+                self.dups.push_front(d);
             } else {
                 self.changed_dups.push(dup_id(&d));
-                // One that is kept may have the same request.
-                self.requests = OnceLock::new();
+                self.unindex_request(&d.reqid, d.version);
             }
         }
     }
