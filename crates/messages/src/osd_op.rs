@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::{ByteStr, DecodeError, Decoder, Encoder};
-use types::osd_op::{OSD_OP_SIZE, OpArgs, OsdOp, op, osd_flag};
+use types::osd_op::{OSD_OP_SIZE, OpArgs, OsdOp, is_read, op, osd_flag};
 use types::{
     DataSegment, EVersion, EntityName, Epoch, HObject, KnownCrcs, ObjectLocator, OsdReqId, PgId, RequestRedirect,
     SnapId, SpgId, UTime, Version,
@@ -74,11 +74,12 @@ impl Default for MOSDOp {
     }
 }
 
+/// A read may ask for any length; objects are rarely larger than this.
+const READ_MAX: u64 = 16 << 20;
+
 impl MOSDOp {
     /// The data that it brings, and what it reads or generates.
     pub fn memory_needed(&self) -> u64 {
-        /// A read may ask for any length; objects are rarely larger than this.
-        const READ_MAX: u64 = 16 << 20;
         /// A length of 0 asks for a whole object, of any size. By default, 64 such reads may be in progress on an OSD.
         const WHOLE: u64 = 1 << 20;
         /// By default, a longer write is refused.
@@ -95,6 +96,25 @@ impl MOSDOp {
             o.indata.len() as u64 + more
         };
         self.ops.iter().map(of).sum()
+    }
+
+    /// Whether it reads without a length, or with one that most likely stands for the whole object.
+    pub fn reads_whole_object(&self) -> bool {
+        self.ops.iter().any(|o| match (o.op, &o.args) {
+            (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. })
+            | (op::CHECKSUM, OpArgs::Checksum { length, .. }) => !(1..=READ_MAX).contains(length),
+            _ => false,
+        })
+    }
+
+    /// Whether the reply may be much larger than [`Self::memory_needed`] says.
+    pub fn may_return_more(&self) -> bool {
+        let returns_any_size = |o: &OsdOp| match o.op {
+            op::READ | op::SPARSE_READ | op::SYNC_READ | op::CHECKSUM | op::STAT | op::NOTIFY | op::NOTIFY_ACK => false,
+            op::ASSERT_VER | op::CMPEXT | op::CMPXATTR | op::OMAP_CMP => false,
+            code => code == op::CALL || is_read(code),
+        };
+        self.reads_whole_object() || self.ops.iter().any(returns_any_size)
     }
 
     /// The id of the operation, which resends share: the one that the sender gave, or its own name and the header's
@@ -408,6 +428,16 @@ impl Payload for MOSDOpReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_reads_without_a_usual_length_may_return_more_than_expected() {
+        let may = |op| MOSDOp { ops: vec![op], ..MOSDOp::default() }.may_return_more();
+        let read = |len| may(OsdOp::extent(op::READ, 0, len, Bytes::new()));
+        assert_eq!([0, 1, 4 << 20, 1 << 30].map(read), [true, false, false, true]);
+        let other = |code| may(OsdOp { op: code, ..OsdOp::default() });
+        assert_eq!([op::OMAPGETVALS, op::GETXATTRS, op::CALL, op::PGNLS].map(other), [true; 4]);
+        assert_eq!([op::STAT, op::WRITE, op::OMAPSETVALS, op::WATCH].map(other), [false; 4]);
+    }
 
     #[test]
     fn a_small_request_needs_memory_for_what_it_generates_or_sums() {

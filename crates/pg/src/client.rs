@@ -249,7 +249,8 @@ impl Pg {
                     Ok(access) => {
                         let session = session.clone();
                         let (prefetched, copied, lock) = (Prefetched::new(), None, Lock::None);
-                        let share = env.tracker.client_load().take(msg.memory_needed());
+                        let memory = self.pg.likely_memory(env.store, &session, &msg, access);
+                        let share = env.tracker.client_load().take(memory);
                         let trace = env.tracker.begin(since, env.now);
                         let op = ClientOp {
                             conn,
@@ -843,7 +844,9 @@ impl PgCopy {
 
     /// Answers an op; that is its end.
     pub(crate) fn reply(&self, env: &mut Env, op: ClientOp, reply: MOSDOpReply) {
-        self.count(env, &op, bytes_in(&op.msg), bytes_out(&reply));
+        let returned = bytes_out(&reply);
+        op.note_reply_size(returned);
+        self.count(env, &op, bytes_in(&op.msg), returned);
         self.end_op(env, op, reply);
     }
 

@@ -79,6 +79,7 @@ mod remove;
 mod replica;
 mod replica_read;
 mod replicated;
+mod reply_size;
 mod resend;
 mod reserve;
 mod route;

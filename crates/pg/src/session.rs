@@ -11,6 +11,7 @@ use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::PgConfig;
 use crate::ops::{self, Access};
+use crate::reply_size::RecentReplies;
 
 /// A connected client or daemon.
 #[derive(Debug)]
@@ -18,13 +19,14 @@ pub struct Session {
     pub peer: Peer,
     /// `None` for `allow *`, so that the usual case costs nothing.
     caps: Option<OsdCaps>,
+    pub(crate) recent_replies: RecentReplies,
 }
 
 impl Session {
     /// Capabilities that cannot be parsed allow nothing (Ceph: `OSD::ms_handle_authentication`).
     pub fn new(peer: Peer) -> Self {
         let caps = (peer.caps != "allow *").then(|| OsdCaps::parse(&peer.caps).unwrap_or_default());
-        Self { peer, caps }
+        Self { peer, caps, recent_replies: RecentReplies::default() }
     }
 
     /// Whether the peer may also command the OSD.

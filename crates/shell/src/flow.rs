@@ -83,6 +83,8 @@ struct Claim {
     has_turn: bool,
     /// None of its requests are read until it has read its replies.
     is_behind: bool,
+    /// Nor while earlier ones are [parked](crate::parked).
+    has_parked: bool,
 }
 
 impl Claim {
@@ -101,19 +103,20 @@ impl Claim {
     }
 
     fn is_over(&self) -> bool {
-        self.incoming == 0 && self.unsent == 0 && self.wants.is_none() && !self.is_behind && !self.has_turn
+        let waits = self.wants.is_some() || self.is_behind || self.has_parked;
+        self.incoming == 0 && self.unsent == 0 && !waits && !self.has_turn
     }
 }
 
 /// See the file's documentation.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    limits: Limits,
+    pub limits: Limits,
     /// Only for clients with something in transit. Usually there are none.
     claims: HashMap<LinkId, Claim>,
     claimed: Claimed,
     queue: VecDeque<LinkId>,
-    /// Clients that have read their replies and may continue.
+    /// Clients that have read their replies, or have no more parked requests, and may continue.
     caught_up: Vec<LinkId>,
     next_stall_check: Duration,
 }
@@ -145,7 +148,7 @@ impl Flow {
     }
 
     /// How much a client may leave unread at the moment.
-    fn unsent_max(&self) -> u64 {
+    pub fn unsent_max(&self) -> u64 {
         let is_scarce = self.claimed.of_allowance > ALLOWANCE_FACTOR * self.limits.unsent / 2;
         if is_scarce { self.limits.unsent / SCARCE_DIVISOR } else { self.limits.unsent }
     }
@@ -168,7 +171,7 @@ impl Flow {
         if claim.is_none() && frame == 0 && unsent == 0 && self.queue.is_empty() && room > self.room_taken() {
             return true;
         }
-        if claim.is_some_and(|c| c.wants.is_some()) || !self.has_read_enough(now, link, unsent) {
+        if claim.is_some_and(|c| c.wants.is_some() || c.has_parked) || !self.has_read_enough(now, link, unsent) {
             return false;
         }
         let claim = self.claims.get(&link);
@@ -192,6 +195,15 @@ impl Flow {
             }
         }
         fits
+    }
+
+    /// Stops reading from a client because it has parked requests, or ends that. It gives up its place and its room.
+    pub fn set_reading(&mut self, link: LinkId, is_read: bool) {
+        self.queue.retain(|queued| *queued != link);
+        self.update(link, |c| (c.has_parked, c.incoming, c.wants, c.has_turn) = (!is_read, 0, None, false));
+        if is_read {
+            self.caught_up.push(link);
+        }
     }
 
     /// A message of this client is complete, which ends its turn.
@@ -368,6 +380,20 @@ mod tests {
         flow.wrote(at(2), A, 4 * MIB);
         assert_eq!(flow.resume(at(2), u64::MAX), Some(A));
         assert!(flow.may_read(at(2), A, 0, 4 * MIB, u64::MAX));
+    }
+
+    #[test]
+    fn a_client_with_parked_requests_is_not_read_and_takes_no_room() {
+        let mut flow = Flow::new(Limits::default());
+        assert!(flow.may_read(at(0), A, MIB, 0, MIB));
+        assert!(!flow.may_read(at(0), B, 0, 0, MIB) && !flow.may_read(at(0), C, 0, 0, MIB));
+        flow.set_reading(A, false);
+        flow.set_reading(B, false);
+        assert_eq!([(); 2].map(|()| flow.resume(at(0), MIB)), [Some(C), None]);
+        assert!(!flow.may_read(at(0), B, 0, 0, MIB));
+        flow.set_reading(B, true);
+        assert_eq!(flow.resume(at(0), MIB), Some(B));
+        assert!(flow.may_read(at(0), B, 0, 0, MIB));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use os::Transaction;
 
 use crate::LinkId;
 use crate::read_ahead::Changes;
-use crate::worker::{Order, Orders, Report, Reports, Room};
+use crate::worker::{Order, Orders, Report, Reports, Room, data_len};
 
 /// What the shell knows of one worker.
 #[derive(Debug, Default)]
@@ -23,11 +23,20 @@ struct Hired {
     taken: u64,
 }
 
+/// A session that a worker serves.
+#[derive(Debug)]
+struct Session {
+    worker: usize,
+    link: LinkId,
+    /// The data of the replies that its worker has not [reported](Reports::caught_up) yet.
+    unread: u64,
+}
+
 /// See the file's documentation. Without workers it is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Lending {
     workers: Vec<Hired>,
-    conns: HashMap<ConnId, (usize, LinkId)>,
+    conns: HashMap<ConnId, Session>,
     links: HashMap<LinkId, ConnId>,
     /// The reports of each session that were not handled yet. No queue is empty.
     reports: HashMap<ConnId, VecDeque<Queued>>,
@@ -60,14 +69,14 @@ impl Lending {
         let (index, worker) =
             self.workers.iter_mut().enumerate().min_by_key(|(_, w)| w.sessions).expect("only called with workers");
         worker.sessions += 1;
-        self.conns.insert(conn, (index, link));
+        self.conns.insert(conn, Session { worker: index, link, unread: 0 });
         self.links.insert(link, conn);
         index
     }
 
     /// The session has ended; `false` if no worker served it.
     pub fn forget(&mut self, conn: ConnId) -> bool {
-        let Some((worker, link)) = self.conns.remove(&conn) else { return false };
+        let Some(Session { worker, link, .. }) = self.conns.remove(&conn) else { return false };
         self.workers[worker].sessions -= 1;
         self.links.remove(&link);
         true
@@ -76,8 +85,8 @@ impl Lending {
     /// Closes a connection after what was sent before; `false` if no worker serves it.
     pub fn hang_up(&mut self, link: LinkId) -> bool {
         let Some(conn) = self.links.get(&link).copied() else { return false };
-        if let Some((worker, _)) = self.conns.get(&conn) {
-            self.workers[*worker].orders.push(Order::Hangup { link });
+        if let Some(session) = self.conns.get(&conn) {
+            self.workers[session.worker].orders.push(Order::Hangup { link });
         }
         self.forget(conn)
     }
@@ -87,14 +96,30 @@ impl Lending {
     }
 
     pub fn send(&mut self, conn: ConnId, msg: Message) {
-        if let Some((worker, link)) = self.conns.get(&conn).copied() {
-            self.workers[worker].orders.push(Order::Send { link, msg });
+        if let Some(session) = self.conns.get_mut(&conn) {
+            session.unread += data_len(&msg);
+            self.workers[session.worker].orders.push(Order::Send { link: session.link, msg });
+        }
+    }
+
+    /// About how much of its replies a client has not read, if a worker serves it.
+    pub fn unread(&self, conn: ConnId) -> Option<u64> {
+        Some(self.conns.get(&conn)?.unread)
+    }
+
+    /// See [`Flow::set_reading`](crate::flow::Flow::set_reading).
+    pub fn set_reading(&mut self, conn: ConnId, is_read: bool) {
+        if let Some(session) = self.conns.get(&conn) {
+            self.workers[session.worker].orders.push(Order::SetReading { link: session.link, is_read });
         }
     }
 
     pub fn receive(&mut self, worker: usize, reports: Reports) {
         self.workers[worker].is_waiting = reports.is_waiting;
-        let Reports { reports, submitted, .. } = reports;
+        let Reports { reports, caught_up, submitted, .. } = reports;
+        for (conn, bytes) in caught_up {
+            self.conns.entry(conn).and_modify(|session| session.unread -= bytes);
+        }
         for report in reports {
             self.ends += usize::from(report.ends_session());
             let (Report::Message { conn, .. } | Report::Lost { conn, .. } | Report::Undecodable { conn, .. }) = report;
@@ -183,7 +208,7 @@ mod tests {
             let msg = |tid| Message::new(messages::MOSDOp::default()).with_tid(tid);
             let reports = tids.map(|tid| Report::Message { conn, msg: msg(tid), cost: 1, ahead: None }).collect();
             let worker = lending.lend(conn, LinkId(conn.0));
-            lending.receive(worker, Reports { reports, is_waiting: false, submitted: 0 });
+            lending.receive(worker, Reports { reports, ..Reports::default() });
         }
         lending.set_paused(true);
         assert!(lending.next_report(|| true).is_none() && lending.paused_sessions() == 2);
@@ -204,7 +229,7 @@ mod tests {
         let lost = Report::Lost { conn: a, error: LinkError::Idle(900) };
         for (conn, reports) in [(b, vec![message(b)]), (a, vec![message(a), lost])] {
             let worker = lending.lend(conn, LinkId(conn.0));
-            lending.receive(worker, Reports { reports, is_waiting: false, submitted: 0 });
+            lending.receive(worker, Reports { reports, ..Reports::default() });
         }
         assert!(matches!(lending.next_report(|| false), Some(Report::Lost { conn, .. }) if conn == a));
         lending.forget(a);

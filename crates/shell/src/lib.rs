@@ -45,6 +45,7 @@ pub mod flow;
 pub mod injected_bugs;
 mod keys;
 mod lending;
+mod parked;
 mod precompression;
 mod prefetch;
 mod read_ahead;
@@ -62,6 +63,7 @@ use awaiting_commit::{Committed, SendsAwaitingCommit};
 use flow::Flow;
 use keys::{Admitted, Keys, Request, Verified};
 use lending::Lending;
+use parked::Parked;
 use prefetch::{Prefetching, Requester};
 use read_ahead::{Ahead, WithAhead};
 use worker::Report;
@@ -112,6 +114,7 @@ pub struct Shell<N> {
     flow: Flow,
     lending: Lending,
     prefetching: Prefetching,
+    parked: Parked,
     /// What a worker has read for the message that was returned last.
     ahead: Option<Box<Ahead>>,
     reports_sends: bool,
@@ -143,6 +146,7 @@ impl<N: Node> Shell<N> {
             flow: Flow::new(limits),
             lending: Lending::default(),
             prefetching: Prefetching::default(),
+            parked: Parked::default(),
             ahead: None,
             reports_sends: false,
             is_exiting: false,
@@ -192,14 +196,15 @@ impl<N: Node> Shell<N> {
         self.lending.receive(worker, reports);
     }
 
-    /// Holds back what workers have reported, or ends that, so that a driver can do other work in between.
+    /// Holds back what workers have reported and what is parked, or ends that, so that a driver can do other work in between.
     pub fn pause_reports(&mut self, is_paused: bool) {
         self.lending.set_paused(is_paused);
+        self.parked.set_paused(is_paused);
     }
 
-    /// How many sessions have reports that are held back.
+    /// How many sessions have messages that are held back.
     pub fn paused_sessions(&self) -> usize {
-        self.lending.paused_sessions()
+        self.lending.paused_sessions() + self.parked.paused_sessions()
     }
 
     /// What to pass to a worker. To be called for each after each turn.
@@ -255,8 +260,26 @@ impl<N: Node> Shell<N> {
     }
 
     /// The next input for the node. Messages for which `store` would wait come after an [`Effect::Prefetch`], those
-    /// with much to compress after an [`Effect::Precompress`].
+    /// with much to compress after an [`Effect::Precompress`], and those whose replies may be large when there is memory.
     pub fn next_input(&mut self, now: Duration, store: &dyn ObjectRead) -> Option<Input> {
+        match self.parked.take_turn() {
+            true => self.next_unparked(now).or_else(|| self.next_passing(now, store)),
+            false => self.next_passing(now, store).or_else(|| self.next_unparked(now)),
+        }
+    }
+
+    /// The next input that need not be parked.
+    fn next_passing(&mut self, now: Duration, store: &dyn ObjectRead) -> Option<Input> {
+        loop {
+            let input = self.next_prefetched(now, store)?;
+            if let Some(input) = self.pass_or_park(now, input) {
+                return Some(input);
+            }
+            self.ahead = None;
+        }
+    }
+
+    fn next_prefetched(&mut self, now: Duration, store: &dyn ObjectRead) -> Option<Input> {
         loop {
             self.prefetching.go_on(store.residency(), &|msg| self.node.accesses(store, msg));
             let started = std::iter::from_fn(|| self.prefetching.next_started());
@@ -684,6 +707,7 @@ impl<N: Node> Shell<N> {
     fn close(&mut self, conn: ConnId) {
         self.forget(conn);
         self.prefetching.drop_conn(conn);
+        self.parked.drop_conn(conn);
         let address = (conn.0 % ADDRESSES) as usize;
         if let Some(d) = self.transports.get_mut(address) {
             d.messenger.close(ConnKey(conn.0));

@@ -39,13 +39,16 @@ pub struct Orders {
 #[derive(Debug)]
 pub(crate) enum Order {
     Send { link: LinkId, msg: Message },
+    SetReading { link: LinkId, is_read: bool },
     Hangup { link: LinkId },
 }
 
 /// What a worker passes to its shell, all at once and in order.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Reports {
     pub(crate) reports: Vec<Report>,
+    /// Clients that have caught up with their replies, and the [`data_len`] of those since the last time.
+    pub(crate) caught_up: Vec<(ConnId, u64)>,
     /// Clients wait for room, so the worker has to know when there is more.
     pub(crate) is_waiting: bool,
     /// See [`Orders`].
@@ -109,6 +112,8 @@ struct Served {
     conn: ConnId,
     connection: Detached,
     dirty: bool,
+    /// For [`Reports::caught_up`].
+    replied: u64,
     active_at: Duration,
 }
 
@@ -122,6 +127,7 @@ pub struct Worker {
     handed: u64,
     submitted: u64,
     reports: Vec<Report>,
+    caught_up: Vec<(ConnId, u64)>,
     said_waiting: bool,
     hangups: VecDeque<(LinkId, TxQueue)>,
     dirty: Vec<LinkId>,
@@ -139,6 +145,7 @@ impl Worker {
             handed: 0,
             submitted: 0,
             reports: Vec::new(),
+            caught_up: Vec::new(),
             said_waiting: false,
             hangups: VecDeque::new(),
             dirty: Vec::new(),
@@ -151,7 +158,7 @@ impl Worker {
         let Lent { conn, connection } = lent;
         let idle_at = now + connection.idle();
         self.idle_check = Some(self.idle_check.map_or(idle_at, |at| at.min(idle_at)));
-        self.links.insert(link, Served { conn, connection, dirty: true, active_at: now });
+        self.links.insert(link, Served { conn, connection, dirty: true, replied: 0, active_at: now });
         // The end of the handshake is still to be written.
         self.dirty.push(link);
     }
@@ -170,7 +177,13 @@ impl Worker {
                     // The client may have disconnected.
                     let Some(served) = self.links.get_mut(&link) else { continue };
                     served.connection.send(&msg.encode(served.connection.features()));
+                    served.replied += data_len(&msg);
                     self.mark_dirty(link);
+                }
+                Order::SetReading { link, is_read } => {
+                    if self.links.contains_key(&link) {
+                        self.flow.set_reading(link, is_read);
+                    }
                 }
                 Order::Hangup { link } => self.hang_up(link),
             }
@@ -180,12 +193,12 @@ impl Worker {
     /// What the shell has to know since the last call.
     pub fn take_reports(&mut self) -> Option<Reports> {
         let is_waiting = !self.flow.is_idle();
-        if self.reports.is_empty() && is_waiting == self.said_waiting {
+        if self.reports.is_empty() && self.caught_up.is_empty() && is_waiting == self.said_waiting {
             return None;
         }
         self.said_waiting = is_waiting;
-        let reports = std::mem::take(&mut self.reports);
-        Some(Reports { reports, is_waiting, submitted: self.submitted })
+        let (reports, caught_up) = (std::mem::take(&mut self.reports), std::mem::take(&mut self.caught_up));
+        Some(Reports { reports, caught_up, is_waiting, submitted: self.submitted })
     }
 
     /// Write as much of this as the socket accepts, and close it.
@@ -258,11 +271,17 @@ impl Worker {
     }
 }
 
-/// What a message of this length takes of a worker's room. The node serves all that it was handed, however little of the
-/// replies the client reads, so these count as well.
+/// What a message of this length takes of a worker's room. Unless it is [parked](crate::parked), the node serves it however
+/// little of the replies the client reads, so these count as well.
 fn cost_of(msg: &Message, len: usize) -> u64 {
     let needed = if let Body::MOSDOp(op) = &msg.body { op.memory_needed() } else { 0 };
     needed.max(len as u64).max(MESSAGE_MIN)
+}
+
+/// The size of the data in a reply to an operation.
+pub(crate) fn data_len(msg: &Message) -> u64 {
+    let Body::MOSDOpReply(reply) = &msg.body else { return 0 };
+    reply.ops.iter().map(|op| op.outdata.len() as u64).sum()
 }
 
 impl Sockets for Worker {
@@ -315,8 +334,13 @@ impl Sockets for Worker {
     }
 
     fn wrote(&mut self, now: Duration, link: LinkId) {
-        let unsent = self.transmit(link).map_or(0, |tx| tx.len());
-        self.flow.wrote(now, link, unsent as u64);
+        let Some(served) = self.links.get_mut(&link) else { return };
+        let unsent = served.connection.transmit().len() as u64;
+        self.flow.wrote(now, link, unsent);
+        // Early enough that the shell seldom has to wait for it.
+        if served.replied > self.flow.unsent_max() / 4 && unsent <= self.flow.unsent_max() / 2 {
+            self.caught_up.push((served.conn, std::mem::take(&mut served.replied)));
+        }
     }
 
     fn link_lost(&mut self, _now: Duration, link: LinkId, error: LinkError) {

@@ -88,6 +88,8 @@ pub(crate) struct Host {
     pub disk_hangs_until: Duration,
     /// Its sockets: the connection, and which end this host has.
     pub links: SortedMap<LinkId, (PipeId, usize)>,
+    /// The most bytes that have waited for one of them.
+    pub longest_queue: usize,
     /// Sockets with data to read.
     pub to_read: VecDeque<LinkId>,
     /// They serve the sockets of an OSD's clients, each as if on a thread of its own.
@@ -119,6 +121,7 @@ impl Host {
             commit_due: false,
             disk_hangs_until: Duration::ZERO,
             links: SortedMap::new(),
+            longest_queue: 0,
             to_read: VecDeque::new(),
             workers: Vec::new(),
             lent: SortedMap::new(),

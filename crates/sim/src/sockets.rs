@@ -16,29 +16,32 @@ use crate::world::{Event, HostId, World};
 const SYN_AGAIN: Duration = Duration::from_secs(1);
 
 impl World {
-    /// Writes what a host has to send, as far as the buffers allow.
-    pub(crate) fn flush(&mut self, host: HostId) {
+    /// Writes what a host has to send, as far as the buffers allow. Returns whether there was anything.
+    pub(crate) fn flush(&mut self, host: HostId) -> bool {
         let mut dirty = Vec::new();
         let h = &mut self.hosts[host];
         if let Some(shell) = &mut h.shell {
             shell.take_dirty(&mut dirty);
         }
         h.workers.iter_mut().for_each(|w| w.worker.take_dirty(&mut dirty));
-        for link in dirty {
+        for &link in &dirty {
             if let Some(&(pipe, end)) = self.hosts[host].links.get(&link) {
                 self.write_link(host, link, pipe, end);
             }
         }
         self.perform_all(host);
+        !dirty.is_empty()
     }
 
     fn write_link(&mut self, host: HostId, link: LinkId, pipe: PipeId, end: usize) {
         let now = self.hosts[host].now(self.now).mono;
         let Some(server) = self.hosts[host].server(link) else { return };
         let Some(tx) = server.transmit(link).filter(|tx| !tx.is_empty()) else { return };
+        let queued = tx.len();
         let bytes = tx.take_some(self.net.pipes[pipe].takes(end));
         let left = !tx.is_empty();
         server.wrote(now, link);
+        self.hosts[host].longest_queue = self.hosts[host].longest_queue.max(queued);
         self.net.pipes[pipe].blocked[end] = left;
         self.push_piece(pipe, end, Piece::Bytes(bytes));
     }

@@ -306,6 +306,11 @@ impl World {
         self.hosts[host].incarnation
     }
 
+    /// The most bytes that have waited for one of a host's sockets.
+    pub fn longest_queue(&self, host: HostId) -> usize {
+        self.hosts[host].longest_queue
+    }
+
     pub fn label(&self, host: HostId) -> &str {
         &self.hosts[host].label
     }

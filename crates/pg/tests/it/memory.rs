@@ -129,6 +129,16 @@ fn a_replica_that_takes_no_pushes_holds_up_others_only_for_a_moment() {
 }
 
 #[test]
+fn a_read_of_a_whole_object_counts_with_its_size_while_it_waits() {
+    let mut c = settled(2);
+    c.send_op(c.leader(), "o", put(&"x".repeat(3 << 20)));
+    c.settle();
+    c.send_op(c.leader(), "o", write_at(0, "y"));
+    c.send_op(c.leader(), "o", get());
+    assert_eq!(c.client_bytes >> 20, 3);
+}
+
+#[test]
 fn a_read_counts_with_its_real_size_once_that_is_known() {
     let mut c = settled(1);
     c.send_op(c.leader(), "o", put(&"x".repeat(3 << 20)));

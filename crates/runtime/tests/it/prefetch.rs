@@ -1,16 +1,17 @@
 //! Requests whose metadata has to come from the disk.
 
-use std::sync::{Arc, Barrier, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Barrier, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use messages::{MOSDOp, Message};
+use messages::{MOSDOp, MOSDOpReply, Message, OpResult};
 use node::{Dest, Endpoint, Input, Output, Token};
 use os::{Access, Coll, MemStore, ObjectRead, ReadError, ReadThrough, Residency, Transaction};
 use runtime::{BulkRead, Disk, completions};
-use types::{EntityName, GHObject, HObject};
+use types::{EntityName, GHObject, HObject, OsdOp, op};
 
-use crate::scripted::{Running, Start};
+use crate::scripted::{Running, Start, reply};
 
 /// Lacks the object `cold`. Prefetches end only when all who share the barrier have arrived, and reads when nobody has the lock.
 #[derive(Clone)]
@@ -154,5 +155,90 @@ fn a_node_goes_on_during_its_own_prefetch_and_learns_of_the_end() {
     assert_eq!(server.next(), "1");
     barrier.wait();
     assert_eq!(server.next(), "Token(9) Ok(None)");
+    assert_eq!([client, server].map(Running::stop), [7; 2]);
+}
+
+/// Reads the omap of `cold`, and then that of `warm` 99 times. It reads no replies after the first until `may_read` is closed.
+fn omap_reader(server: &Running, may_read: mpsc::Receiver<()>) -> Running {
+    let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
+    let send = move |tid| {
+        let hobj = HObject { oid: if tid == 0 { "cold" } else { "warm" }.into(), ..HObject::default() };
+        let op = MOSDOp { hobj, ops: vec![OsdOp { op: op::OMAPGETVALS, ..OsdOp::default() }], ..MOSDOp::default() };
+        Output::Send { to: to.clone(), msg: Message::new(op).with_tid(tid), after: None }
+    };
+    Start::new(EntityName::client(8), Endpoint::Public).run(move |report| {
+        move |input, out| match input {
+            Input::Start => out.extend((0..100).map(&send)),
+            Input::Message { msg, .. } => {
+                let _ = may_read.recv();
+                report.send(msg.tid.to_string()).unwrap();
+            }
+            _ => {}
+        }
+    })
+}
+
+#[test]
+fn reads_of_unknown_size_wait_until_their_client_has_read_earlier_replies() {
+    for workers in [0, 1] {
+        let (barrier, (_completions, queue)) = (Arc::new(Barrier::new(2)), completions());
+        let disk = ColdDisk(MemStore::new(), barrier.clone(), Arc::default());
+        let server = Start { workers, ..Start::new(EntityName::osd(0), Endpoint::Public) }.run_on(
+            move || (disk, queue),
+            |report| {
+                let large = OpResult { outdata: Bytes::from(vec![0; 2 << 20]).into(), ..OpResult::default() };
+                move |input, out| {
+                    if let Input::Message { conn, msg, .. } = input {
+                        report.send(msg.tid.to_string()).unwrap();
+                        let answer = MOSDOpReply { ops: vec![large.clone()], ..MOSDOpReply::default() };
+                        out.push(reply(conn, Message::new(answer).with_tid(msg.tid)));
+                    }
+                }
+            },
+        );
+        let (start_reading, may_read) = mpsc::channel();
+        let slow = omap_reader(&server, may_read);
+        barrier.wait();
+        barrier.wait();
+        assert_eq!(server.next(), "0");
+        let other = client(&server, 11, &[(1000, "warm")]);
+        let answered = (0..).take_while(|_| server.next() != "1000").count();
+        assert!(answered < 50, "{answered} replies wait for the client");
+        drop(start_reading);
+        (0..100).for_each(|tid| assert_eq!(slow.next(), tid.to_string()));
+        assert_eq!([slow, other, server].map(Running::stop), [7; 3]);
+    }
+}
+
+#[test]
+fn reads_of_unknown_size_wait_for_room_after_their_prefetch() {
+    let (barrier, (_completions, queue)) = (Arc::new(Barrier::new(2)), completions());
+    let (disk, room) = (ColdDisk(MemStore::new(), barrier.clone(), Arc::default()), Arc::new(AtomicU64::new(u64::MAX)));
+    let server = Start { client_room: room.clone(), ..Start::new(EntityName::osd(0), Endpoint::Public) }.run_on(
+        move || (disk, queue),
+        // Each request turns out to need all the room, until the next command.
+        |report| {
+            move |input, out| match input {
+                Input::Message { msg, .. } => {
+                    room.store(0, Ordering::Relaxed);
+                    report.send(msg.tid.to_string()).unwrap();
+                }
+                Input::Admin { id, .. } => {
+                    room.store(u64::MAX, Ordering::Relaxed);
+                    report.send("room".into()).unwrap();
+                    out.push(Output::AdminReply { id, body: String::new() });
+                }
+                _ => {}
+            }
+        },
+    );
+    let client = omap_reader(&server, mpsc::channel().1);
+    barrier.wait();
+    barrier.wait();
+    for tid in 0..100 {
+        assert_eq!(server.next(), tid.to_string());
+        let _ = server.admin.command_blocking("finish".into());
+        assert_eq!(server.next(), "room");
+    }
     assert_eq!([client, server].map(Running::stop), [7; 2]);
 }

@@ -77,7 +77,7 @@ impl World {
         self.settle(host);
     }
 
-    /// Handles all pending inputs of a host, then writes what it has to send.
+    /// Handles all pending inputs of a host, and writes what it has to send.
     pub(crate) fn settle(&mut self, host: HostId) {
         let mut continued = 0;
         loop {
@@ -103,11 +103,11 @@ impl World {
                 continued += 1;
                 assert!(continued < CONTINUE_MAX, "{label} is in an endless loop");
                 self.handle(host, Input::Continue);
-            } else {
+            } else if !self.flush(host) {
+                // Otherwise the replies that were written may let a client continue.
                 break;
             }
         }
-        self.flush(host);
         self.hand_over(host);
         self.plan_wake(host);
     }

@@ -11,6 +11,7 @@ mod full;
 mod injected_bugs;
 mod isolated;
 mod keys;
+mod large_replies;
 mod maps;
 mod marked_down;
 mod mons;
