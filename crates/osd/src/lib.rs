@@ -190,8 +190,8 @@ pub struct Osd {
     reads: BTreeMap<Token, SpgId>,
     fullness: fullness::Fullness,
     disk_latency: disk_latency::DiskLatency,
-    /// What the store's caches leave to missing objects and the findings of scrubs.
-    bytes_for_failures: u64,
+    /// What the store's caches leave to missing objects, the findings of scrubs, and large logs.
+    bytes_beyond_base: u64,
     /// How the store was told to compress.
     compression: os::PoolCompression,
     bench: Option<bench::RunningBench>,
@@ -253,7 +253,7 @@ impl Osd {
             fullness: fullness::Fullness::new(&cfg),
             disk_latency: disk_latency::DiskLatency::default(),
             compression: os::PoolCompression::new(),
-            bytes_for_failures: 0,
+            bytes_beyond_base: 0,
             bench: None,
             compactions: Vec::new(),
             slots: recovery::PgSlots::new(&cfg),
@@ -360,7 +360,7 @@ impl Osd {
         self.scrubs.set_recovering(self.recovery.is_busy());
         self.trim_maps(cx);
         self.trim_idle_log(cx);
-        self.count_bytes_for_failures(cx);
+        self.count_bytes_beyond_base(cx);
         self.repeat_late_requests(cx);
         self.client_room.check(cx.now.mono, self.pgs.values().flat_map(Pg::counted_ops));
         self.warn_of_slow_ops(cx.now);

@@ -1,6 +1,6 @@
 //! How much of `osd_memory_target` the store gets for its caches. All else that an OSD holds has limits of its own: PG logs,
-//! requests in flight, and changes that wait for a checkpoint. The caches make room for what only a degraded or damaged cluster
-//! needs: the lists of missing objects, and the findings of scrubs.
+//! requests in flight, and changes that wait for a checkpoint. The caches make room for what only some OSDs need: the lists of
+//! missing objects, the findings of scrubs, and the logs of very many PGs.
 
 use node::Output;
 use pg::Pg;
@@ -11,6 +11,8 @@ use crate::context::Cx;
 const MIB: u64 = 1 << 20;
 /// What a busy OSD needs besides the caches, with the default limits.
 const BASE: u64 = 181 * MIB;
+/// The part of that for PG logs: those of 128 PGs, of which it leads a third.
+const LOGS: u64 = 104 * MIB;
 /// With less, most operations would have to read metadata again.
 const CACHE_MIN: u64 = 14 * MIB;
 /// The caches make room in steps of this size.
@@ -24,16 +26,17 @@ fn cache_bytes(target: u64) -> usize {
 impl Osd {
     /// Tells the store the size of its caches.
     pub(crate) fn update_cache_bytes(&self, cx: &mut Cx) {
-        let target = self.cfg.u64("osd_memory_target").saturating_sub(self.bytes_for_failures);
+        let target = self.cfg.u64("osd_memory_target").saturating_sub(self.bytes_beyond_base);
         cx.out.push(Output::CacheBytes(cache_bytes(target)));
     }
 
-    /// Counts the memory for missing objects and findings, and adapts the caches.
-    pub(crate) fn count_bytes_for_failures(&mut self, cx: &mut Cx) {
+    /// Counts the memory that [`BASE`] does not include, and adapts the caches.
+    pub(crate) fn count_bytes_beyond_base(&mut self, cx: &mut Cx) {
         self.scrubs.finding_bytes = self.pgs.values().filter_map(Pg::scrub_results).map(|found| found.bytes()).sum();
         let bytes = self.scrubs.finding_bytes + self.pgs.values().map(Pg::missing_bytes).sum::<usize>();
-        let bytes = bytes as u64 / STEP * STEP;
-        if bytes != std::mem::replace(&mut self.bytes_for_failures, bytes) {
+        let logs = self.pgs.values().map(Pg::log_bytes).sum::<usize>() as u64;
+        let bytes = (bytes as u64 + logs.saturating_sub(LOGS)) / STEP * STEP;
+        if bytes != std::mem::replace(&mut self.bytes_beyond_base, bytes) {
             self.update_cache_bytes(cx);
         }
     }

@@ -381,9 +381,13 @@ impl PgConfig {
         self.recover_only_changes.then(|| (self.recovery_max_chunk / 64).clamp(1, 4096))
     }
 
-    /// How long a PG's log may grow (Ceph: `PG::get_target_pg_log_entries`).
-    pub(crate) fn pg_log_entries(&self) -> usize {
-        let share = self.target_pg_log_entries_per_osd / self.pgs.max(1);
+    /// How long a PG's log may grow (Ceph: `PG::get_target_pg_log_entries`). Unlike in Ceph, its share is one of memory: entries
+    /// with long names count as more than one.
+    pub(crate) fn pg_log_entries(&self, mean_name_len: usize) -> usize {
+        const USUAL_NAME_MAX: usize = 80;
+        let bytes = |name_len| size_of::<types::LogEntry>() + name_len;
+        let share = (self.target_pg_log_entries_per_osd / self.pgs.max(1)).saturating_mul(bytes(USUAL_NAME_MAX))
+            / bytes(mean_name_len.max(USUAL_NAME_MAX));
         share.min(self.max_pg_log_entries).max(self.min_pg_log_entries)
     }
 }
@@ -396,6 +400,13 @@ mod tests {
     fn every_option_that_a_pg_caches_is_one_of_cephs() {
         let cfg = PgConfig::new(&Config::daemon(), 1);
         assert_eq!((cfg.pg_log_dups_tracked, cfg.recovery_max_chunk), (3000, 8 << 20));
+    }
+
+    #[test]
+    fn logs_with_long_names_are_shorter_if_they_would_exceed_their_share_of_memory() {
+        let entries = |pgs| [0, 80, 400, 2000].map(|len| PgConfig::new(&Config::daemon(), pgs).pg_log_entries(len));
+        assert_eq!(entries(100), [3000, 3000, 1481, 419]);
+        assert_eq!(entries(1), [10_000; 4]);
     }
 
     #[test]

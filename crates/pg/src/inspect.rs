@@ -64,6 +64,11 @@ impl Pg {
         (self.pg.missing.len() + self.primary().map_or(0, of_primary)) * ENTRY_BYTES
     }
 
+    /// About how much memory its log takes.
+    pub fn log_bytes(&self) -> usize {
+        self.pg.log.bytes()
+    }
+
     /// The objects that a primary finds nowhere, with the versions that it needs.
     pub fn unfound(&self) -> impl Iterator<Item = (&HObject, EVersion)> {
         let all = self.primary().map(|p| &p.missing_loc).into_iter();

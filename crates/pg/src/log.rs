@@ -48,6 +48,8 @@ pub struct PgLog {
     pub head: EVersion,
     pub tail: EVersion,
     entries: BlockDeque<LogEntry>,
+    /// The sum of [`name_bytes`] over the entries.
+    name_bytes: usize,
     dups: BlockDeque<LogDup>,
     // Never iterated.
     requests: OnceLock<Requests>,
@@ -70,7 +72,8 @@ impl PgLog {
     /// A log as it was stored or sent.
     pub fn new(tail: EVersion, head: EVersion, entries: Vec<LogEntry>, mut dups: Vec<LogDup>) -> Self {
         dups.sort_by_key(dup_id);
-        Self { head, tail, entries: entries.into(), dups: dups.into(), ..Self::default() }
+        let name_bytes = entries.iter().map(name_bytes).sum();
+        Self { head, tail, entries: entries.into(), name_bytes, dups: dups.into(), ..Self::default() }
     }
 
     /// How many entries it holds.
@@ -80,6 +83,19 @@ impl PgLog {
 
     pub fn dup_count(&self) -> usize {
         self.dups.len()
+    }
+
+    /// The mean length of an entry's object name, with locator key and namespace.
+    pub fn mean_name_len(&self) -> usize {
+        self.name_bytes / self.entries.len().max(1)
+    }
+
+    /// About how much memory it takes.
+    pub fn bytes(&self) -> usize {
+        let requests = self.requests.get().map_or(0, HashMap::capacity) * size_of::<(OsdReqId, EVersion)>();
+        let hashes = self.hashes.get().map_or(0, HashMap::capacity) * size_of::<(u32, u32)>();
+        let records = self.entries.len() * size_of::<LogEntry>() + self.dups.len() * size_of::<LogDup>();
+        records + self.name_bytes + requests + hashes
     }
 
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = &LogEntry> + ExactSizeIterator {
@@ -164,6 +180,7 @@ impl PgLog {
             index_requests(requests, &self.entries, &entry);
         }
         entry.clean_regions.clean_offsets.shrink_to_fit();
+        self.name_bytes += name_bytes(&entry);
         self.entries.push_back(entry);
     }
 
@@ -173,6 +190,7 @@ impl PgLog {
         let mut divergent: Vec<LogEntry> =
             std::iter::from_fn(|| self.entries.pop_back_if(|e| e.version > head)).collect();
         divergent.reverse();
+        self.name_bytes -= divergent.iter().map(name_bytes).sum::<usize>();
         self.changed.extend(divergent.iter().map(|e| e.version));
         if !divergent.is_empty() {
             // An earlier entry may have the same request or hash.
@@ -188,6 +206,7 @@ impl PgLog {
         for e in older.into_iter().rev() {
             self.changed.push(e.version);
             self.index_older_request(e.reqid, e.version);
+            self.name_bytes += name_bytes(&e);
             self.entries.push_front(e);
         }
         self.hashes = OnceLock::new();
@@ -204,6 +223,7 @@ impl PgLog {
             && let Some(e) = self.entries.pop_front_if(|e| e.version <= to)
         {
             self.changed.push(e.version);
+            self.name_bytes -= name_bytes(&e);
             self.unindex_hash(&e);
             if e.version.version < oldest_dup || !e.reqid_is_indexed() {
                 self.unindex_requests(&e);
@@ -362,6 +382,7 @@ impl PgLog {
         }
         self.hashes = OnceLock::new();
         self.entries = ours.into();
+        self.name_bytes -= child.name_bytes;
         child
     }
 
@@ -453,6 +474,10 @@ impl PgLog {
             }
         }
     }
+}
+
+fn name_bytes(e: &LogEntry) -> usize {
+    e.soid.oid.len() + e.soid.key.len() + e.soid.nspace.len()
 }
 
 /// `None` if the entry changes no object.
@@ -637,6 +662,23 @@ mod tests {
         }
         assert!(late.requests.get().is_none() && late.hashes.get().is_none());
         assert_eq!((late.requests(), late.hashes()), (early.requests(), early.hashes()));
+    }
+
+    #[test]
+    fn names_are_counted_through_every_change() {
+        let named = |v: u64| {
+            let soid = HObject { oid: "x".repeat(v as usize).into(), hash: v as u32 % 2, ..HObject::default() };
+            LogEntry { soid, ..entry(v) }
+        };
+        let mut l = PgLog::default();
+        (1..=100).for_each(|v| l.append(named(v)));
+        l.trim(EVersion::new(1, 60), 70);
+        l.rewind(EVersion::new(1, 90));
+        l.extend_tail(EVersion::new(1, 50), (51..=60).map(named).collect());
+        let odd = l.split_off(|o| o.hash == 1);
+        assert_eq!([odd.mean_name_len(), l.mean_name_len()], [70, 71]);
+        l.absorb(vec![odd], l.head, 10);
+        assert_eq!(l.mean_name_len(), 0);
     }
 
     #[test]

@@ -139,6 +139,18 @@ fn a_read_of_a_whole_object_counts_with_its_size_while_it_waits() {
 }
 
 #[test]
+fn a_log_with_long_names_takes_no_more_memory() {
+    let mut c = settled(2);
+    (c.cfg.target_pg_log_entries_per_osd, c.cfg.min_pg_log_entries, c.cfg.pg_log_trim_min) = (100, 1, 1);
+    (c.cfg.max_pg_log_entries, c.cfg.pg_log_dups_tracked) = (1000, 1);
+    let bytes = [80, 1000].map(|len| {
+        (0..200).for_each(|n| write(&mut c, &format!("{n:len$}")));
+        [0, 1].map(|osd| c.pg(osd).unwrap().log_bytes())
+    });
+    assert!((0..2).all(|osd| bytes[1][osd].abs_diff(bytes[0][osd]) < 4000), "{bytes:?}");
+}
+
+#[test]
 fn a_read_counts_with_its_real_size_once_that_is_known() {
     let mut c = settled(1);
     c.send_op(c.leader(), "o", put(&"x".repeat(3 << 20)));
