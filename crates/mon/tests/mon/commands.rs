@@ -128,6 +128,12 @@ fn a_setting_without_effect_is_stored_with_a_message() {
         c.run(&format!(r#"{{"prefix":"config set","who":"{who}","name":"{name}","value":"{value}"}}"#))
     };
     for (who, name, value, says) in [
+        (
+            "osd",
+            "osd_op_num_shards",
+            "2",
+            "osd_op_num_shards has no effect. PGs are not on shards; ms_async_op_threads gives an OSD more threads.",
+        ),
         ("osd", "osd_op_queue", "wpq", "osd_op_queue has no effect. No daemon of this cluster reads it."),
         ("osd", "osd_max_backfills", "2", ""),
         ("client", "rbd_cache", "false", ""),
