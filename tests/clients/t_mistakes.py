@@ -88,6 +88,16 @@ def rbd_destroys_nothing_that_debians_would_not(t):
 
 
 @test
+def up_with_one_osd_says_what_a_new_pool_needs(t):
+    with Cluster(t.binary, ['--osds', '1']) as c:
+        c.down()
+        assert 'spirula add-osd' in c.up().text
+        c.spirula('add-osd')
+        c.ceph('osd', 'pool', 'create', 'data')
+        c.rados('-p', 'data', 'put', 'greeting', c.conf)
+
+
+@test
 def tools_use_the_cluster_that_is_named(t):
     with Cluster(t.binary, ['--osds', '1']) as c:
         ceph = ['env', '-C', c.folder, '-u', 'CEPH_CONF', f'SPIRULA_DIR={c.dir}', t.binary, 'ceph', 'fsid']

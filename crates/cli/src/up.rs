@@ -140,7 +140,7 @@ fn up_in(dir: &ClusterDir, args: &UpArgs) -> Result<()> {
             n => format!("{n} monitors"),
         }
     );
-    print_usage(dir);
+    print_usage(dir, osds == 1 && health.contains("TOO_FEW_OSDS"));
     // The cluster works without it.
     match page {
         Ok(Some(address)) => say!("  {address:<44} # the dashboard; its keys: ceph auth get-key client.admin"),
@@ -158,9 +158,13 @@ fn count(daemons: &[Daemon], which: impl Fn(&Daemon) -> bool) -> usize {
     daemons.iter().filter(|d| which(d)).count()
 }
 
-fn print_usage(dir: &ClusterDir) {
+fn print_usage(dir: &ClusterDir, needs_second_osd: bool) {
     say!("  export CEPH_CONF={}", dir.conf_file().display());
     say!("  ceph -s                                      # or: spirula ceph -s");
+    if needs_second_osd {
+        let command = format!("spirula add-osd --dir {dir}");
+        say!("  {command:<44} # pools with three copies need two OSDs to accept writes");
+    }
     say!("  ceph osd pool create data && rados -p data put greeting /etc/hostname");
     say!("  spirula down --dir {dir}");
 }
