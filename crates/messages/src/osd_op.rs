@@ -74,10 +74,10 @@ impl Default for MOSDOp {
     }
 }
 
-/// A read may ask for any length; objects are rarely larger than this.
-const READ_MAX: u64 = 16 << 20;
-
 impl MOSDOp {
+    /// The most that a read counts for before it runs. It may ask for any length, but objects are rarely larger than this.
+    pub const READ_MAX: u64 = 16 << 20;
+
     /// The data that it brings, and what it reads or generates.
     pub fn memory_needed(&self) -> u64 {
         /// A length of 0 asks for a whole object, of any size. By default, 64 such reads may be in progress on an OSD.
@@ -89,7 +89,7 @@ impl MOSDOp {
                 (op::READ | op::SYNC_READ, OpArgs::Extent { length: 0, .. })
                 | (op::CHECKSUM, OpArgs::Checksum { length: 0, .. }) => WHOLE,
                 (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. })
-                | (op::CHECKSUM, OpArgs::Checksum { length, .. }) => (*length).min(READ_MAX),
+                | (op::CHECKSUM, OpArgs::Checksum { length, .. }) => (*length).min(Self::READ_MAX),
                 (op::WRITESAME, OpArgs::WriteSame { length, .. }) => (*length).min(WRITE_MAX),
                 _ => 0,
             };
@@ -102,7 +102,7 @@ impl MOSDOp {
     pub fn reads_whole_object(&self) -> bool {
         self.ops.iter().any(|o| match (o.op, &o.args) {
             (op::READ | op::SPARSE_READ | op::SYNC_READ, OpArgs::Extent { length, .. })
-            | (op::CHECKSUM, OpArgs::Checksum { length, .. }) => !(1..=READ_MAX).contains(length),
+            | (op::CHECKSUM, OpArgs::Checksum { length, .. }) => !(1..=Self::READ_MAX).contains(length),
             _ => false,
         })
     }

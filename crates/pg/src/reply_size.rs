@@ -40,7 +40,8 @@ impl PgCopy {
                 recent => recent,
             }
         };
-        msg.memory_needed().max(guess)
+        // Otherwise a single read that is stuck could take all the room, and stop every client.
+        msg.memory_needed().max(guess.min(MOSDOp::READ_MAX))
     }
 }
 

@@ -129,13 +129,15 @@ fn a_replica_that_takes_no_pushes_holds_up_others_only_for_a_moment() {
 }
 
 #[test]
-fn a_read_of_a_whole_object_counts_with_its_size_while_it_waits() {
-    let mut c = settled(2);
-    c.send_op(c.leader(), "o", put(&"x".repeat(3 << 20)));
-    c.settle();
-    c.send_op(c.leader(), "o", write_at(0, "y"));
-    c.send_op(c.leader(), "o", get());
-    assert_eq!(c.client_bytes >> 20, 3);
+fn a_read_of_a_whole_object_counts_with_its_size_while_it_waits_but_not_with_all_the_room() {
+    for (size_mib, counted_mib) in [(3, 3), (100, 16)] {
+        let mut c = settled(2);
+        c.send_op(c.leader(), "o", write_at(size_mib << 20, "x"));
+        c.settle();
+        c.send_op(c.leader(), "o", write_at(0, "y"));
+        c.send_op(c.leader(), "o", get());
+        assert_eq!(c.client_bytes >> 20, counted_mib);
+    }
 }
 
 #[test]
