@@ -80,7 +80,7 @@ impl MOSDOp {
 
     /// The data that it brings, and what it reads or generates.
     pub fn memory_needed(&self) -> u64 {
-        /// A length of 0 asks for a whole object, of any size. By default, 64 such reads may be in progress on an OSD.
+        /// A length of 0 asks for a whole object, whose size only its PG knows.
         const WHOLE: u64 = 1 << 20;
         /// By default, a longer write is refused.
         const WRITE_MAX: u64 = 128 << 20;
@@ -339,6 +339,11 @@ impl MOSDOpReply {
             retry_attempt: request.retry_attempt,
             ..Self::default()
         }
+    }
+
+    /// The size of the data that it returns.
+    pub fn data_len(&self) -> u64 {
+        self.ops.iter().map(|op| op.outdata.len() as u64).sum()
     }
 
     /// Sets the versions after a write (Ceph: `set_reply_versions`). Old clients read the first field, and rely on

@@ -142,10 +142,6 @@ fn bytes_in(msg: &MOSDOp) -> u64 {
     msg.ops.iter().map(|op| op.indata.len() as u64).sum()
 }
 
-fn bytes_out(reply: &MOSDOpReply) -> u64 {
-    reply.ops.iter().map(|op| op.outdata.len() as u64).sum()
-}
-
 /// As Ceph prints it: `osd_op(client.4138.0:165 1.2 1:4ff44963:::a:head [write 0~4] snapc 0=[] ondisk+write e9)`.
 pub(crate) fn describe(reqid: OsdReqId, m: &MOSDOp) -> String {
     let ops: Vec<String> = m.ops.iter().map(ToString::to_string).collect();
@@ -844,7 +840,7 @@ impl PgCopy {
 
     /// Answers an op; that is its end.
     pub(crate) fn reply(&self, env: &mut Env, op: ClientOp, reply: MOSDOpReply) {
-        let returned = bytes_out(&reply);
+        let returned = reply.data_len();
         op.note_reply_size(returned);
         self.count(env, &op, bytes_in(&op.msg), returned);
         self.end_op(env, op, reply);

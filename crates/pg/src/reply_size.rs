@@ -21,15 +21,10 @@ const FIRST_LISTING: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct RecentReplies(AtomicU64);
 
-/// Writes return next to nothing.
-fn is_unknown(msg: &MOSDOp, access: Access) -> bool {
-    !access.write && msg.may_return_more()
-}
-
 impl PgCopy {
     /// The memory that an op will probably need.
     pub(crate) fn likely_memory(&self, store: &dyn ObjectRead, session: &Session, msg: &MOSDOp, access: Access) -> u64 {
-        let guess = if !is_unknown(msg, access) {
+        let guess = if !access.any_size {
             0
         } else if msg.reads_whole_object() {
             // If our copy is outdated or unreadable, only the guess is wrong.
@@ -48,7 +43,7 @@ impl PgCopy {
 impl ClientOp {
     /// Notes the size of its reply. A large one counts half as much with each that follows.
     pub(crate) fn note_reply_size(&self, bytes: u64) {
-        if is_unknown(&self.msg, self.access) && !self.msg.reads_whole_object() {
+        if self.access.any_size && !self.msg.reads_whole_object() {
             let recent = &self.session.recent_replies.0;
             recent.store(bytes.max(recent.load(Relaxed) / 2).max(1), Relaxed);
         }

@@ -280,8 +280,7 @@ fn cost_of(msg: &Message, len: usize) -> u64 {
 
 /// The size of the data in a reply to an operation.
 pub(crate) fn data_len(msg: &Message) -> u64 {
-    let Body::MOSDOpReply(reply) = &msg.body else { return 0 };
-    reply.ops.iter().map(|op| op.outdata.len() as u64).sum()
+    if let Body::MOSDOpReply(reply) = &msg.body { reply.data_len() } else { 0 }
 }
 
 impl Sockets for Worker {

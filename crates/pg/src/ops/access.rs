@@ -24,6 +24,8 @@ pub struct Access {
     pub watches: bool,
     /// The client accepts positive results and per-op data from writes.
     pub returnvec: bool,
+    /// Reads without saying how much.
+    pub any_size: bool,
 }
 
 impl Access {
@@ -42,6 +44,8 @@ impl Access {
         for op in &msg.ops {
             access.add(op)?;
         }
+        // Writes return next to nothing.
+        access.any_size = !access.write && msg.may_return_more();
         let nothing = !(access.read || access.write || access.pg_op || access.cache || access.rw_ordered);
         if msg.ops.is_empty() || nothing { Err(EINVAL) } else { Ok(access) }
     }
