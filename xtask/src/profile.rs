@@ -21,13 +21,7 @@ const LOADS: [&str; 8] = ["--only", "ours", "--rows", "load,images,recovery,scru
 
 pub fn profile() -> Result<bool> {
     let sysroot = PathBuf::from(output("rustc", &["--print", "sysroot"])?.trim());
-    let Some(merge) = entries(&sysroot.join("lib/rustlib"))?
-        .into_iter()
-        .map(|host| host.join("bin/llvm-profdata"))
-        .find(|program| program.exists())
-    else {
-        bail!("llvm-profdata is missing; this installs it: rustup component add llvm-tools");
-    };
+    let merge = llvm_profdata(&sysroot)?;
     // Named like the compiler's library, where `tools/rustc-wrapper` finds both versions.
     let Some(version) = entries(&sysroot.join("lib"))?.into_iter().find(|file| is_llvm(file)) else {
         bail!("only the Rust project's own builds of the compiler can be used");
@@ -59,6 +53,15 @@ pub fn profile() -> Result<bool> {
         run(&merge.display().to_string(), &["merge", "--sparse", "--output", &result.display().to_string(), &into])?;
     // Cargo does not know of the file, and would keep what it has built.
     Ok(done && run("cargo", &["clean", "--release"])?)
+}
+
+/// Rust's own, unless `LLVM_PROFDATA` names another build of the same version of LLVM.
+fn llvm_profdata(sysroot: &Path) -> Result<PathBuf> {
+    let of_rust = entries(&sysroot.join("lib/rustlib"))?.into_iter().map(|host| host.join("bin/llvm-profdata"));
+    let named = std::env::var_os("LLVM_PROFDATA").map(PathBuf::from);
+    named.into_iter().chain(of_rust).find(|program| program.exists()).context(
+        "llvm-profdata is missing; install it with `rustup component add llvm-tools`, or set LLVM_PROFDATA to its path",
+    )
 }
 
 fn record_store(folder: &Path) -> Result<()> {
