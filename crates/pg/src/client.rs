@@ -117,12 +117,6 @@ impl ClientOp {
         self.msg.flags & (osd_flag::FULL_TRY | osd_flag::FULL_FORCE) != 0
     }
 
-    /// Whether an OSD reads the object for a `COPY_FROM`.
-    fn is_copy_request(&self) -> bool {
-        let copies = |o: &OsdOp| matches!(o.op, op::ASSERT_VER | op::COPY_GET);
-        self.session.peer.name.is_osd() && self.msg.ops.iter().all(copies)
-    }
-
     fn knows_backoff(&self) -> bool {
         self.session.peer.features & features::RADOS_BACKOFF == features::RADOS_BACKOFF
     }
@@ -135,6 +129,11 @@ impl ClientOp {
     pub fn head(&self) -> HObject {
         self.msg.hobj.head()
     }
+}
+
+/// Whether an OSD reads an object for a `COPY_FROM`.
+fn is_copy_request(session: &Session, msg: &MOSDOp) -> bool {
+    session.peer.name.is_osd() && msg.ops.iter().all(|o| matches!(o.op, op::ASSERT_VER | op::COPY_GET))
 }
 
 /// What a client sent along with its operations.
@@ -243,6 +242,12 @@ impl Pg {
                 let reqid = msg.reqid(session.peer.name, tid);
                 match Access::of(&msg) {
                     Ok(access) => {
+                        if is_copy_request(session, &msg)
+                            && self.client_ops().any(|op| (op.conn, op.tid) == (conn, tid))
+                        {
+                            // It is repeated every few seconds, for as long as the first one waits.
+                            return self.finish(env);
+                        }
                         let session = session.clone();
                         let (prefetched, copied, lock) = (Prefetched::new(), None, Lock::None);
                         let memory = self.pg.likely_memory(env.store, &session, &msg, access);
@@ -363,6 +368,13 @@ impl Pg {
         self.client_ops().filter_map(|op| Some((op.trace.initiated(), op.share.held_bytes()?)))
     }
 
+    /// Ops no longer count as load if their object has become unfound while they waited.
+    pub fn release_ops_for_unfound(&mut self) {
+        let Role::Primary(p) = &self.role else { return };
+        let stuck = self.pg.waiting.for_object.iter_mut().filter(|(soid, _)| p.missing_loc.is_unfound(soid));
+        stuck.flat_map(|(_, ops)| ops.iter_mut()).for_each(|op| op.share.release());
+    }
+
     /// The interval is over. Ops go back to the start of the queue if we lead the PG in the next one as well (those
     /// that were logged will be found there); else the clients send them to whoever does.
     pub(crate) fn interrupt_ops(&mut self, env: &mut Env, stays_primary: bool) {
@@ -472,7 +484,7 @@ impl Primary {
         }
         // What a copy will replace can still be read. Otherwise two objects that are copied from each other would wait for
         // each other for ever.
-        if !absent && op.is_copy_request() && pg.reads.is_copied_to(&head) {
+        if !absent && is_copy_request(&op.session, &op.msg) && pg.reads.is_copied_to(&head) {
             op.trace.mark(env.now, Event::Started);
             return self.serve_op(pg, env, op);
         }
@@ -523,6 +535,9 @@ impl Primary {
         }
         let here = pg.missing.contains(&soid);
         op.delayed(env.now, if here { "waiting for missing object" } else { "waiting for degraded object" });
+        if self.missing_loc.is_unfound(&soid) {
+            op.share.release();
+        }
         pg.waiting.for_object.entry(soid.clone()).or_default().push(op);
         self.recover_soon(pg, env, &soid);
     }

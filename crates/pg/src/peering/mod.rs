@@ -95,6 +95,10 @@ impl Primary {
         pg.phase_since = env.now.wall;
         if let Some(p) = self.peering() {
             p.step = step;
+            // Their clients are told to hold them back, or they would keep the OSD's room from other PGs.
+            if p.is_stuck() {
+                pg.requeue_for_activation();
+            }
         }
         pg.note_state(env, self.state_name());
         pg.stat_changed(env);

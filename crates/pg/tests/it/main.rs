@@ -377,6 +377,11 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
                 .into(),
             );
         }
+        // How many ops take some of the OSD's room.
+        ["counted"] => {
+            c.with_pg(primary, |pg, _| pg.release_ops_for_unfound());
+            return c.pg(primary).map(|pg| pg.counted_ops().count().to_string());
+        }
         ["backoffs"] => return Some(c.take_backoffs()),
         // The OSD does not say that it can keep the data of old copies.
         ["older", osd] => c.older = Some(num(osd)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use messages::Body;
-use types::{OsdId, osdmap_flag};
+use types::{OpArgs, OsdId, OsdOp, op, osdmap_flag};
 
 use crate::cluster::{Cluster, POOL, get, put, write_at};
 
@@ -173,6 +173,23 @@ fn reads_that_queued_behind_a_write_are_answered_a_few_at_a_time_and_before_late
     assert!(c.answered().len() < 100, "{}", c.answered().len());
     write(&mut c, "o");
     assert!(c.answered().len() == 502 && c.answered().is_sorted());
+}
+
+#[test]
+fn a_request_for_a_copy_waits_only_once_however_often_it_is_repeated() {
+    let mut c = settled(2);
+    let primary = c.leader();
+    c.send_op(primary, "a", put("one"));
+    c.connect_as_osd();
+    let tid = c.send_op(primary, "a", vec![OsdOp::new(op::COPY_GET, OpArgs::CopyGet { max: 100 }, Vec::new())]);
+    (0..10).for_each(|_| c.resend(primary, tid));
+    assert_eq!(c.pg(primary).unwrap().counted_ops().count(), 2);
+    c.settle();
+    assert_eq!(c.replies.len(), 2);
+    // Its reply may have been lost.
+    c.resend(primary, tid);
+    c.settle();
+    assert_eq!(c.answered(), [tid - 1, tid]);
 }
 
 #[test]

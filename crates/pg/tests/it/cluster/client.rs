@@ -74,6 +74,11 @@ impl Cluster {
         self.client = Arc::new(Session::new(peer));
     }
 
+    /// From now on, ops come from an OSD, as for a copy.
+    pub fn connect_as_osd(&mut self) {
+        self.client = Arc::new(Session::new(Peer { name: EntityName::osd(9), ..self.client.peer.clone() }));
+    }
+
     pub fn blocklist_client(&mut self) {
         // With maps of the earliest releases, as here, entries are for the first protocol.
         let client = EntityAddr { kind: AddrType::Legacy, ..self.client.peer.addrs.0[0] };
