@@ -1,4 +1,6 @@
 """Heavy load never blocks the cluster: the short part of `load.py`."""
+import os
+import signal
 import subprocess
 from collections.abc import Callable
 
@@ -65,3 +67,33 @@ def a_repair_ends_soon_beside_busy_clients_and_the_deep_scrub_of_a_pool(t: Conte
                 assert load.poll() is None
             finally:
                 load.terminate()
+
+
+def in_flight(c: Cluster, osd: str) -> int:
+    return int(c.json('tell', osd, 'dump_ops_in_flight', timeout=10)['num_ops'])
+
+
+@test
+def an_osd_that_reads_no_more_requests_still_answers_commands(t: Context) -> None:
+    import rados
+    for threads in (1, 2):
+        options = ['--osds', '2', '--set', 'osd_client_message_cap=4', '--set', f'ms_async_op_threads={threads}']
+        with Cluster(t.binary, options) as c:
+            c.pool('p', pgs=1, size=2, min_size=1)
+            c.wait_clean()
+            c.ceph('osd', 'set', 'nodown')
+            where = c.json('osd', 'map', 'p', 'any')
+            primary, replica = (f'osd.{osd}' for osd in where['acting'])
+            with rados.Rados(conffile=str(c.conf)) as client, client.open_ioctx('p') as io:
+                frozen = c.pids()[replica]
+                os.kill(frozen, signal.SIGSTOP)
+                writes = [io.aio_write_full(str(n), bytes(64 * KIB)) for n in range(100)]
+                try:
+                    c.wait('three times the cap', lambda c=c, osd=primary: in_flight(c, osd) >= 12)
+                    assert c.json('pg', where['pgid'], 'query', timeout=10)['acting'] == where['acting']
+                    assert in_flight(c, primary) < len(writes)
+                finally:
+                    os.kill(frozen, signal.SIGCONT)
+                for write in writes:
+                    write.wait_for_complete()
+                    assert write.get_return_value() == 0

@@ -12,7 +12,8 @@
 //!   Messages to one destination are sent in order, except that none waits for another one's token.
 //! - If [`Node::runnable`] returns `true`, the node gets [`Input::Continue`].
 //! - [`Input::Wake`] arrives at [`Node::next_wakeup`] or soon after.
-//! - Messages from daemons are always delivered. Those from clients wait while [`Node::client_room`] is 0.
+//! - Messages from daemons are always delivered. Clients' operations, and what follows them, wait while
+//!   [`Node::client_room`] is 0.
 
 #![forbid(unsafe_code)]
 

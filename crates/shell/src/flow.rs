@@ -11,11 +11,16 @@
 //! - Unread replies and messages that arrive slowly have an allowance of their own, and only the excess counts against the
 //!   room. Once half of it is used, each client may leave less unread.
 //! - A client that transfers nothing for a while, in either direction, does not count against the others' room.
+//!
+//! A client that has sent only commands is exempt: its small messages are read without room. So `ceph tell` and `ceph pg`
+//! reach an OSD that is stuck, which is when they are needed most. If such a message turns out to be an operation, the caller
+//! ends the exemption and makes that one wait.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
+use messages::{Body, Message};
 
 use crate::LinkId;
 
@@ -44,6 +49,11 @@ const SCARCE_DIVISOR: u64 = 8;
 
 /// Clients are checked this many times within [`Limits::stalled`]. A message that takes as long as one such period is slow.
 const CHECKS: u32 = 4;
+
+/// Clients also send pings while they wait for the reply to a command.
+pub(crate) fn is_command(msg: &Message) -> bool {
+    matches!(msg.body, Body::MCommand(_) | Body::MPing(_))
+}
 
 /// What one client takes, or all together.
 #[derive(Debug, Clone, Copy, Default)]
@@ -119,6 +129,8 @@ pub(crate) struct Flow {
     /// Clients that have read their replies, or have no more parked requests, and may continue.
     caught_up: Vec<LinkId>,
     next_stall_check: Duration,
+    /// Clients whose small messages need no room.
+    exempt: HashSet<LinkId>,
 }
 
 impl Flow {
@@ -130,7 +142,22 @@ impl Flow {
             queue: VecDeque::new(),
             caught_up: Vec::new(),
             next_stall_check: Duration::ZERO,
+            exempt: HashSet::default(),
         }
+    }
+
+    /// A client's session has begun.
+    pub fn exempt(&mut self, link: LinkId) {
+        self.exempt.insert(link);
+    }
+
+    pub fn has_exempt(&self) -> bool {
+        !self.exempt.is_empty()
+    }
+
+    /// All further messages of this client need room. Returns whether that is new.
+    pub fn end_exemption(&mut self, link: LinkId) -> bool {
+        self.has_exempt() && self.exempt.remove(&link)
     }
 
     /// Whether no client waits.
@@ -178,7 +205,9 @@ impl Flow {
         let has_turn = claim.is_some_and(|c| c.has_turn);
         let reserved = claim.map_or(0, |c| c.counts().of_room);
         let goes_on = if frame == 0 { has_turn && room > 0 } else { claim.is_some_and(|c| c.incoming >= frame) };
-        let fits = goes_on || (self.queue.is_empty() || has_turn) && self.has_room(frame, reserved, room);
+        let fits = goes_on
+            || (self.queue.is_empty() || has_turn) && self.has_room(frame, reserved, room)
+            || frame <= MESSAGE_MIN && self.exempt.contains(&link);
         self.update(link, |c| {
             c.reserve(now, if fits { frame } else { 0 });
             c.wants = (!fits).then_some(frame.max(MESSAGE_MIN));
@@ -285,6 +314,7 @@ impl Flow {
 
     /// The socket was closed.
     pub fn forget(&mut self, link: LinkId) {
+        self.end_exemption(link);
         if let Some(claim) = self.claims.remove(&link) {
             self.claimed.remove(claim.counts());
             self.caught_up.retain(|l| *l != link);
@@ -316,6 +346,17 @@ mod tests {
         assert!(flow.may_read(at(1), A, 0, 0, MIB));
         assert!(!flow.may_read(at(60_000), A, 0, 0, 0));
         assert_eq!(flow.resume(at(60_001), MIB), Some(A));
+    }
+
+    #[test]
+    fn an_exempt_client_needs_room_only_for_large_messages() {
+        let mut flow = Flow::new(Limits::default());
+        [B, C].into_iter().for_each(|link| flow.exempt(link));
+        assert!(!flow.may_read(at(0), A, 0, 0, 0));
+        assert!(flow.may_read(at(0), B, 0, 0, 0) && flow.may_read(at(0), B, MESSAGE_MIN, 0, 0));
+        assert!(!flow.may_read(at(0), C, MESSAGE_MIN + 1, 0, 0));
+        assert!(flow.end_exemption(B) && !flow.end_exemption(B));
+        assert!(!flow.may_read(at(0), B, 0, 0, 0));
     }
 
     #[test]

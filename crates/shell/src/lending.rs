@@ -42,8 +42,8 @@ pub(crate) struct Lending {
     reports: HashMap<ConnId, VecDeque<Queued>>,
     /// These sessions take turns, one report at a time.
     turns: VecDeque<ConnId>,
-    /// How many reports end a session.
-    ends: usize,
+    /// How many reports need no room: commands, and the ends of sessions.
+    urgent: usize,
     is_paused: bool,
     changes: Changes,
 }
@@ -121,7 +121,7 @@ impl Lending {
             self.conns.entry(conn).and_modify(|session| session.unread -= bytes);
         }
         for report in reports {
-            self.ends += usize::from(report.ends_session());
+            self.urgent += usize::from(!report.needs_room());
             let (Report::Message { conn, .. } | Report::Lost { conn, .. } | Report::Undecodable { conn, .. }) = report;
             let queue = self.reports.entry(conn).or_default();
             if queue.is_empty() {
@@ -140,15 +140,16 @@ impl Lending {
         if self.is_paused { self.turns.len() } else { 0 }
     }
 
-    /// The next report from a session that still exists. Messages wait while the node has no room for them. The end of a
-    /// session does not, since it may be what makes room; that session's messages are dropped then.
+    /// The next report from a session that still exists. Operations wait while the node has no room for them. Commands and
+    /// the end of a session do not, since they may be what makes room; an ended session's operations are dropped then.
     pub fn next_report(&mut self, has_room: impl Fn() -> bool) -> Option<Report> {
         while let Some(conn) = self.turns.front().filter(|_| !self.is_paused) {
             let must_wait = self.conns.contains_key(conn) && !has_room();
-            let conn = if must_wait { self.turns.remove(self.first_ended()?) } else { self.turns.pop_front() }?;
+            let conn = if must_wait { self.turns.remove(self.first_urgent()?) } else { self.turns.pop_front() }?;
             let queue = self.reports.get_mut(&conn)?;
+            let skips_to_end = must_wait && queue.front()?.report.needs_room();
             let Queued { mut report, worker, submitted } =
-                if must_wait { queue.pop_back() } else { queue.pop_front() }?;
+                if skips_to_end { queue.pop_back() } else { queue.pop_front() }?;
             match queue.is_empty() {
                 true => _ = self.reports.remove(&conn),
                 false => self.turns.push_back(conn),
@@ -157,7 +158,7 @@ impl Lending {
                 self.workers[worker].taken += *cost;
                 ahead.take_if(|ahead| !self.changes.allow(ahead, submitted));
             }
-            self.ends -= usize::from(report.ends_session());
+            self.urgent -= usize::from(!report.needs_room());
             if self.conns.contains_key(&conn) {
                 return Some(report);
             }
@@ -165,12 +166,16 @@ impl Lending {
         None
     }
 
-    /// The place in `turns` of the first session whose end was reported. That is always its last report.
-    fn first_ended(&self) -> Option<usize> {
-        if self.ends == 0 {
+    /// The place in `turns` of the first session whose next report needs no room, or whose end was reported. That is always
+    /// its last report.
+    fn first_urgent(&self) -> Option<usize> {
+        if self.urgent == 0 {
             return None;
         }
-        self.turns.iter().position(|conn| self.reports[conn].back().is_some_and(|last| last.report.ends_session()))
+        self.turns.iter().map(|conn| &self.reports[conn]).position(|queue| {
+            queue.front().is_some_and(|next| !next.report.needs_room())
+                || queue.back().is_some_and(|last| last.report.ends_session())
+        })
     }
 
     /// The node changes the store.

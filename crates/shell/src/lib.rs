@@ -512,6 +512,9 @@ impl<N: Node> Shell<N> {
                     name = admitted.name(name);
                     caps = admitted.caps;
                 }
+                if let Some(link) = self.own_link(conn).filter(|link| self.serves_client(*link)) {
+                    self.flow.exempt(link);
+                }
                 if incoming && self.lending.has_workers() {
                     self.lend(conn);
                 }
@@ -592,7 +595,12 @@ impl<N: Node> Shell<N> {
                     self.verify(now, conn, request);
                 }
             }
-            Ok(msg) => self.inbox.push_back(Input::Message { conn: ConnId(conn.0), via, msg }),
+            Ok(msg) => {
+                if !flow::is_command(&msg) {
+                    self.note_op(ConnId(conn.0));
+                }
+                self.inbox.push_back(Input::Message { conn: ConnId(conn.0), via, msg });
+            }
             Err(source) => self.undecodable(address, conn, kind, source),
         }
     }

@@ -2,14 +2,15 @@
 //!
 //! [Flow control](crate::flow) admits a request by its expected size. But a read of an omap or of a whole object may return
 //! a thousand times that, and many of them can gather during a prefetch or with a worker. So such a request reaches the node
-//! only while the node has room, and its client keeps up with the replies.
+//! only while the node has room, and its client keeps up with the replies. So does a client's first operation, which was
+//! read without room.
 //!
 //! Invariants:
 //! - The messages of a session stay in order: later ones are parked, too. They are dropped if the session ends.
 //! - Parked messages do not count against the room, or a client that stops reading would block all others. Instead, no more
 //!   are read from their client.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use messages::Body;
@@ -24,6 +25,8 @@ use crate::{LinkId, Shell, Sockets as _};
 pub(crate) struct Parked {
     /// No queue is empty.
     queues: BTreeMap<ConnId, VecDeque<Input>>,
+    /// Clients whose first operation has been read, and is on its way here.
+    first_ops: BTreeSet<ConnId>,
     /// Parked messages take turns with other inputs.
     is_next: bool,
     is_paused: bool,
@@ -47,17 +50,26 @@ impl Parked {
 
     pub fn drop_conn(&mut self, conn: ConnId) {
         self.queues.remove(&conn);
+        self.first_ops.remove(&conn);
     }
 }
 
 impl<N: Node> Shell<N> {
+    /// Something other than a command has been read from a connection that no worker serves.
+    pub(crate) fn note_op(&mut self, conn: ConnId) {
+        if self.flow.has_exempt() && self.own_link(conn).is_some_and(|link| self.flow.end_exemption(link)) {
+            self.parked.first_ops.insert(conn);
+        }
+    }
+
     /// Returns the input if the node can have it now. Otherwise [`Self::next_unparked`] will.
     pub(crate) fn pass_or_park(&mut self, now: Duration, input: Input) -> Option<Input> {
         match input {
             Input::Message { conn, via: Endpoint::Public, ref msg } => {
                 if !self.parked.queues.contains_key(&conn) {
                     let may_be_large = matches!(&msg.body, Body::MOSDOp(op) if op.may_return_more());
-                    if !may_be_large || self.is_daemon(conn) || self.can_answer(now, conn) {
+                    let needs_room = self.parked.first_ops.remove(&conn) || may_be_large;
+                    if !needs_room || self.is_daemon(conn) || self.can_answer(now, conn) {
                         return Some(input);
                     }
                     self.set_reading(conn, false);
@@ -117,7 +129,7 @@ impl<N: Node> Shell<N> {
     }
 
     /// The socket of a session, unless a worker serves it or it is gone.
-    fn own_link(&self, conn: ConnId) -> Option<LinkId> {
+    pub(crate) fn own_link(&self, conn: ConnId) -> Option<LinkId> {
         let address = (conn.0 % ADDRESSES) as usize;
         let (link, _) = self.transports.get(address)?.messenger.link_of(ConnKey(conn.0))?;
         (!self.lending.serves(conn)).then(|| join(address, link))

@@ -10,7 +10,7 @@
 //! - A session is served by one worker, and each direction is one queue. So messages stay in order, and a connection is
 //!   closed after what was sent before.
 //! - A worker never has more unhandled messages with the shell than its part of [`node::Node::client_room`] allows,
-//!   except for a single one that is larger.
+//!   except for a single one that is larger, and those of [exempt](crate::flow) clients.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,9 +23,12 @@ use node::ConnId;
 use os::Coll;
 use types::GHObject;
 
-use crate::flow::{Flow, MESSAGE_MIN};
+use crate::flow::{Flow, MESSAGE_MIN, is_command};
 use crate::read_ahead::Ahead;
 use crate::{Limits, LinkId, Sockets, Step};
+
+/// A client that sends more commands than this without waiting for a reply is no longer [exempt](crate::flow).
+const UNANSWERED_MAX: u32 = 64;
 
 /// What a shell passes to one of its workers, all at once and in order.
 #[derive(Debug)]
@@ -90,6 +93,10 @@ impl Report {
     pub fn ends_session(&self) -> bool {
         !matches!(self, Self::Message { .. })
     }
+
+    pub fn needs_room(&self) -> bool {
+        matches!(self, Self::Message { msg, .. } if !is_command(msg))
+    }
 }
 
 /// How much the node accepts from one worker.
@@ -114,6 +121,8 @@ struct Served {
     dirty: bool,
     /// For [`Reports::caught_up`].
     replied: u64,
+    /// The number of its messages since the last reply.
+    unanswered: u32,
     active_at: Duration,
 }
 
@@ -158,7 +167,8 @@ impl Worker {
         let Lent { conn, connection } = lent;
         let idle_at = now + connection.idle();
         self.idle_check = Some(self.idle_check.map_or(idle_at, |at| at.min(idle_at)));
-        self.links.insert(link, Served { conn, connection, dirty: true, replied: 0, active_at: now });
+        self.links.insert(link, Served { conn, connection, dirty: true, replied: 0, unanswered: 0, active_at: now });
+        self.flow.exempt(link);
         // The end of the handshake is still to be written.
         self.dirty.push(link);
     }
@@ -178,6 +188,7 @@ impl Worker {
                     let Some(served) = self.links.get_mut(&link) else { continue };
                     served.connection.send(&msg.encode(served.connection.features()));
                     served.replied += data_len(&msg);
+                    served.unanswered = 0;
                     self.mark_dirty(link);
                 }
                 Order::SetReading { link, is_read } => {
@@ -286,7 +297,9 @@ pub(crate) fn data_len(msg: &Message) -> u64 {
 impl Sockets for Worker {
     fn advance(&mut self, now: Duration, link: LinkId) -> Step {
         let room = self.room();
-        let Some(Served { conn, connection, active_at, .. }) = self.links.get_mut(&link) else { return Step::Gone };
+        let Some(Served { conn, connection, active_at, unanswered, .. }) = self.links.get_mut(&link) else {
+            return Step::Gone;
+        };
         let unsent = connection.transmit().len();
         if !self.flow.may_read(now, link, connection.partial_frame() as u64, unsent as u64, room) {
             return Step::Wait;
@@ -302,7 +315,12 @@ impl Sockets for Worker {
                     Ok(msg) => {
                         let cost = cost_of(&msg, len);
                         self.handed += cost;
-                        self.reports.push(Report::Message { conn, msg, cost, ahead: None });
+                        *unanswered = unanswered.saturating_add(1);
+                        let report = Report::Message { conn, msg, cost, ahead: None };
+                        if report.needs_room() || *unanswered >= UNANSWERED_MAX {
+                            self.flow.end_exemption(link);
+                        }
+                        self.reports.push(report);
                         self.flow.took_message(link);
                     }
                     Err(source) => {

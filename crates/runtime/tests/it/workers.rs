@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use messages::{MCommand, Message};
 use node::{Dest, Endpoint, Input, Output};
 use types::EntityName;
 
@@ -95,6 +96,45 @@ fn nothing_is_accepted_while_the_node_has_no_room() {
     assert_eq!(client.next(), "done");
     client.stop();
     server.stop();
+}
+
+#[test]
+fn commands_need_no_room_until_their_client_sends_an_operation() {
+    for workers in [0, WORKERS] {
+        let room = Arc::new(AtomicU64::new(0));
+        let start = Start { workers, client_room: room.clone(), ..Start::new(EntityName::osd(0), Endpoint::Public) };
+        let server = start.run(|report| {
+            move |input, out| match input {
+                Input::Message { msg, .. } => report.send(msg.tid.to_string()).unwrap(),
+                Input::Admin { id, .. } => out.push(Output::AdminReply { id, body: String::new() }),
+                _ => {}
+            }
+        });
+        let send = |nonce, messages: Vec<Message>| {
+            let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
+            Start { nonce, ..Start::new(EntityName::client(7), Endpoint::Public) }.run(move |_| {
+                move |input, out| {
+                    if let Input::Start = input {
+                        out.extend(messages.iter().map(|msg| Output::Send {
+                            to: to.clone(),
+                            msg: msg.clone(),
+                            after: None,
+                        }));
+                    }
+                }
+            })
+        };
+        let command = |tid| Message::new(MCommand::default()).with_tid(tid);
+        let busy = send(10, vec![command(1), message(2, Bytes::new()), command(3)]);
+        assert_eq!(server.next(), "1");
+        let operator = send(11, vec![command(4), command(5)]);
+        assert_eq!([server.next(), server.next()], ["4", "5"]);
+        assert!(server.seen.recv_timeout(Duration::from_millis(200)).is_err());
+        room.store(1 << 20, Ordering::Relaxed);
+        let _ = server.admin.command_blocking("anything".into());
+        assert_eq!([server.next(), server.next()], ["2", "3"]);
+        [busy, operator, server].into_iter().for_each(|node| _ = node.stop());
+    }
 }
 
 #[test]
