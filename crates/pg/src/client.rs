@@ -14,7 +14,7 @@ use std::time::Duration;
 use messages::{BackoffOp, Body, MOSDOp, MOSDOpReply, Message};
 use node::{ConnId, Level, Now, Peer};
 use types::errno::{EIO, ENOSPC, ESHUTDOWN};
-use types::{EVersion, EntityAddrVec, EntityName, HObject, LogEntry, OsdOp, OsdReqId, features, op, osd_flag};
+use types::{EVersion, EntityAddrVec, EntityName, HObject, LogEntry, OsdReqId, features, op, osd_flag};
 
 use crate::client_load::Share;
 use crate::copy::PgCopy;
