@@ -184,6 +184,8 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         OpenError::Device(e @ DeviceError::ReadOnly(device)) => {
             format!("{at}: {e}; if nobody has set that on purpose, check `dmesg`, and run `blockdev --setrw {device}`")
         }
+        // These are no signs of lost data.
+        OpenError::Device(e @ (DeviceError::UnknownLink(_) | DeviceError::NamedTwice(_))) => format!("{at}: {e}"),
         OpenError::Superblock(SuperblockError::Device(_)) | OpenError::Device(_) => {
             format!("{at}: {}{}", error_chain(error), replace_disk(dir, daemon))
         }
@@ -301,6 +303,14 @@ mod tests {
         assert!(blames_disk(std::io::Error::other(eio.clone()).into()));
         assert!(blames_disk(KvError::Db(eio.clone()).into()) && blames_disk(OpenError::Recovery(eio)));
         assert!(!blames_disk(OpenError::BlocksBeyondEnd));
+    }
+
+    #[test]
+    fn advice_is_given_once_and_a_needless_link_is_no_reason_to_give_up_an_osd() {
+        let dir = ClusterDir::new(Path::new("cluster")).unwrap();
+        let said = |error: OpenError| why_not_open(&error, &dir, &Daemon::Osd(3));
+        assert_eq!(said(KvError::Damaged(String::new()).into()).matches("store repair").count(), 1);
+        assert!(said(DeviceError::UnknownLink("block.db").into()).ends_with("remove the link"));
     }
 
     #[test]

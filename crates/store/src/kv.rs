@@ -52,7 +52,7 @@ pub enum KvError {
     Full(String),
     #[error("metadata: a row of table {0:?} does not match its checksum")]
     BadCrc(Table),
-    #[error("metadata: the tree in `kv` is damaged{0}; `spirula store repair` says what to do")]
+    #[error("metadata: the tree in `kv` is damaged{0}")]
     Damaged(String),
     /// Never with [`Wait::Yes`].
     #[error("metadata: it is not in memory")]

@@ -50,7 +50,7 @@ use crate::volume::Volume;
 /// Why a device cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DeviceError {
-    #[error("{0} does not exist: is the disk missing?")]
+    #[error("{0} does not exist, so the disk may be missing")]
     Missing(String),
     #[error("{0} is in use: it is mounted, part of a volume, or another process has it open")]
     InUse(String),

@@ -132,7 +132,7 @@ fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
     lab.store("osd.2");
     assert!(refused(on(lab.path("osd.2.disk"))).contains("the store of osd.2 of cluster f"));
     assert!(refused(on(lab.device("small", 10 * MIB))).contains("needs at least"));
-    assert!(refused(on(lab.path("none"))).contains("is the disk missing?"));
+    assert!(refused(on(lab.path("none"))).contains("the disk may be missing"));
     let twice = lab.device("twice", 64 * MIB);
     assert!(refused(DevicePaths { db: Some(twice.clone()), ..on(twice) }).contains("is named twice"));
     assert!(refused(on(lab.0.clone())).contains("Is a directory"));
@@ -212,7 +212,7 @@ fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line()
     open().unwrap().close().unwrap();
 
     fs::rename(&device, lab.path("away")).unwrap();
-    assert!(error(open()).contains("osd.1.disk does not exist: is the disk missing?"));
+    assert!(error(open()).contains("osd.1.disk does not exist, so the disk may be missing"));
     fs::rename(lab.path("away"), &device).unwrap();
 
     let db = Some(lab.device("db", 64 * MIB));
