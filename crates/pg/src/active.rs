@@ -287,6 +287,7 @@ impl Primary {
         pg.dirty.info = true;
         self.share_info(pg, env);
         self.begin_recovery(pg, env);
+        self.hand_over_if_full(pg, env);
         pg.stat_changed(env);
         pg.lift_pg_backoffs(env);
         pg.requeue_for_activation();
@@ -424,6 +425,7 @@ impl Primary {
             pg.check_merge(env, stage);
         }
         self.release_slots_if_too_full(pg, env);
+        self.hand_over_if_full(pg, env);
         if self.all_activated()
             && self.needs_backfill()
             && self.needs_recovery(pg)

@@ -16,6 +16,7 @@ use crate::env::{Env, PgOutput};
 use crate::given_up::GivenUp;
 use crate::missing::Missing;
 use crate::missing_loc::MissingLoc;
+use crate::peering::LEADS_FOR_FULL;
 use crate::peering::Peering;
 use crate::recovery::Recovery;
 use crate::replicated::RepOps;
@@ -86,6 +87,8 @@ pub(crate) struct Peers {
     pub splice_attrs: SortedSet<OsdId>,
     /// Those that would not hand the PG back to a full OSD for its longer log.
     pub leave_out_full: SortedSet<OsdId>,
+    /// Those that would keep the PG while its primary is full and lacks objects.
+    pub lead_for_full: SortedSet<OsdId>,
 }
 
 #[derive(Debug)]
@@ -165,6 +168,7 @@ impl Primary {
         match body {
             Body::MOSDPGNotify2(m) => {
                 self.peers.leave_out_full.extend((tid & LEAVES_OUT_FULL != 0).then_some(from));
+                self.peers.lead_for_full.extend((tid & LEADS_FOR_FULL != 0).then_some(from));
                 self.on_notify(pg, env, from, m.notify);
             }
             Body::MOSDPGInfo2(m) => self.on_info(pg, env, from, tid, &m),
@@ -227,7 +231,7 @@ impl Primary {
         self.peers.purged.retain(|o| map.is_up(*o));
         self.missing_loc.remove_source(|o| !map.is_up(o));
         self.stop_awaiting_unfound_clones(pg);
-        self.unlock_unfound_clones(pg);
+        self.stop_blocking_for_unfound(pg);
         for (soid, ..) in self.recovery.pulls().filter(|(_, from, _)| !map.is_up(*from)) {
             pg.drop_temp_object(soid);
         }

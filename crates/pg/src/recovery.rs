@@ -643,9 +643,9 @@ impl Primary {
         self.repair_stalled(pg, env, soid);
         self.wake_salvage(env.now);
         // An unfound clone must not hold up its head, which is intact.
-        if soid.is_snap() && self.missing_loc.is_unfound(soid) {
-            self.unlock_unfound_clones(pg);
-            if pg.is_awaited(soid) {
+        if self.missing_loc.is_unfound(soid) {
+            self.stop_blocking_for_unfound(pg);
+            if soid.is_snap() && pg.is_awaited(soid) {
                 self.stop_awaiting_unfound_clones(pg);
             }
         }

@@ -19,6 +19,7 @@ use crate::log_admission::TAKES_REFUSAL;
 use crate::merge_log::{merge_log, rewind_divergent};
 use crate::old_copy::KEEPS_OLD_DATA;
 use crate::ops::SPLICES_ATTRS;
+use crate::peering::LEADS_FOR_FULL;
 use crate::reserve::RemoteSlot;
 use crate::scrub::ReplicaScrub;
 
@@ -337,7 +338,7 @@ pub(crate) fn notify(pg: &PgCopy, query_epoch: Epoch) -> Message {
         past_intervals: pg.past.clone(),
         ..PgNotify::default()
     };
-    Message::new(MOSDPGNotify2 { spgid: pg.id, notify }).with_tid(LEAVES_OUT_FULL)
+    Message::new(MOSDPGNotify2 { spgid: pg.id, notify }).with_tid(LEAVES_OUT_FULL | LEADS_FOR_FULL)
 }
 
 /// Whether a log that is to replace ours is valid.

@@ -269,11 +269,14 @@ impl Primary {
     }
 
     /// Lets writes go on to the heads of unfound clones. That is safe even if these are found and sent later, since clones never
-    /// change.
-    pub(crate) fn unlock_unfound_clones(&mut self, pg: &mut PgCopy) {
-        let unfound = self.backfill.in_flight().filter(|soid| soid.is_snap() && self.missing_loc.is_unfound(soid));
-        for clone in unfound.cloned().collect::<Vec<_>>() {
-            self.unlock_backfilled(pg, &clone);
+    /// change. An unfound head stays locked, but its ops then wait for the object instead, so that clients hold them back.
+    pub(crate) fn stop_blocking_for_unfound(&mut self, pg: &mut PgCopy) {
+        let unfound = self.backfill.in_flight().filter(|soid| self.missing_loc.is_unfound(soid));
+        for soid in unfound.cloned().collect::<Vec<_>>() {
+            match soid.is_snap() {
+                true => self.unlock_backfilled(pg, &soid),
+                false => pg.waiting.requeue_all_for_lock(&soid.head()),
+            }
         }
     }
 

@@ -56,6 +56,7 @@ impl Primary {
         let force = env.cfg.force_auth_primary_missing_objects;
         let cut_off = pg.cut_off_now(&infos);
         let mut choice = choose::acting_set(&infos, auth, &pg.ua, size, force, restrict_to_up_acting, &cut_off);
+        self.replace_full_primary(pg, &mut choice.want, &infos, auth);
         choice.leave_out(usize::from(pg.pool.min_size), blocks_backfill);
         let enough = choice.want.len() >= usize::from(pg.pool.min_size);
         if !enough && !env.cfg.allow_recovery_below_min_size {

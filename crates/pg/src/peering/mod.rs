@@ -22,11 +22,13 @@ use crate::ops::SPLICES_ATTRS;
 use crate::primary::{Phase, Primary};
 
 mod accept_copy;
+mod full_primary;
 mod get_info;
 mod get_log;
 mod get_missing;
 
 pub(crate) use accept_copy::ACCEPT;
+pub(crate) use full_primary::LEADS_FOR_FULL;
 pub(crate) use get_log::Chosen;
 
 /// The state of peering.

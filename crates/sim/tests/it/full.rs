@@ -97,6 +97,33 @@ fn writes_continue_when_a_replica_has_space_again_though_no_map_showed_it_full()
 }
 
 #[test]
+fn objects_that_a_full_primary_lacks_can_be_read() {
+    let mut c = Cluster::new(1, &Plan { model_disks: true, ..Plan::default() });
+    c.wait_up(3);
+    c.create_pool(8);
+    c.wait_clean();
+    let pool = c.work.borrow().pools[0];
+    let objects = || (0..40).map(|n| ObjectOp::new(pool, &format!("missed{n}")[..]));
+    c.kill_osd(0);
+    for object in objects() {
+        c.ask(Request::Op(Box::new(object.write_full(vec![1; 100_000].into()))));
+    }
+    c.world.set_free_space(c.osds[0], 500 << 10);
+    c.start_osd(0);
+    c.wait_up(3);
+    c.run(30);
+    let epoch = c.command(&json!({"prefix": "osd stat", "format": "json"}));
+    for object in objects() {
+        let read = c.post(Request::Op(Box::new(object.read(0, 100_000))));
+        assert!(c.wait_reply(read, Duration::from_secs(5)), "{}", c.report());
+    }
+    c.run(30);
+    assert_eq!(c.command(&json!({"prefix": "osd stat", "format": "json"})), epoch, "PGs go back and forth");
+    c.world.set_free_space(c.osds[0], 10 << 30);
+    c.wait_clean();
+}
+
+#[test]
 fn the_first_burst_of_writes_does_not_overfill_a_replica() {
     let mut c = idle_cluster(200);
     c.world.set_free_space(c.osds[2], 12 << 20);
