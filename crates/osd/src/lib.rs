@@ -362,7 +362,7 @@ impl Osd {
         self.trim_idle_log(cx);
         self.count_bytes_beyond_base(cx);
         self.repeat_late_requests(cx);
-        self.pgs.values_mut().for_each(Pg::release_ops_for_unfound);
+        self.pgs.values_mut().for_each(Pg::release_reads_of_unfound);
         self.client_room.check(cx.now.mono, self.pgs.values().flat_map(Pg::counted_ops));
         self.warn_of_slow_ops(cx.now);
         self.notice_hanging_disk(cx);

@@ -368,11 +368,11 @@ impl Pg {
         self.client_ops().filter_map(|op| Some((op.trace.initiated(), op.share.held_bytes()?)))
     }
 
-    /// Ops no longer count as load if their object has become unfound while they waited.
-    pub fn release_ops_for_unfound(&mut self) {
+    /// Reads no longer count as load if their object has become unfound while they waited.
+    pub fn release_reads_of_unfound(&mut self) {
         let Role::Primary(p) = &self.role else { return };
         let stuck = self.pg.waiting.for_object.iter_mut().filter(|(soid, _)| p.missing_loc.is_unfound(soid));
-        stuck.flat_map(|(_, ops)| ops.iter_mut()).for_each(|op| op.share.release());
+        stuck.flat_map(|(_, ops)| ops.iter_mut()).filter(|op| !op.access.write).for_each(|op| op.share.release());
     }
 
     /// The interval is over. Ops go back to the start of the queue if we lead the PG in the next one as well (those
@@ -535,7 +535,7 @@ impl Primary {
         }
         let here = pg.missing.contains(&soid);
         op.delayed(env.now, if here { "waiting for missing object" } else { "waiting for degraded object" });
-        if self.missing_loc.is_unfound(&soid) {
+        if !op.access.write && self.missing_loc.is_unfound(&soid) {
             op.share.release();
         }
         pg.waiting.for_object.entry(soid.clone()).or_default().push(op);

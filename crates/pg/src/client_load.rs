@@ -2,7 +2,7 @@
 //!
 //! Each operation carries its [`Share`], which is released when the operation is dropped, however it ends. Operations
 //! that wait for room on a disk hold none: only further operations, above all deletions, can end that wait, so they
-//! must be let in. Nor do those that wait for an unfound object, since that may last until an operator acts.
+//! must be let in. Nor do reads that wait for an unfound object: that may last until an operator acts, and they hold no data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -322,6 +322,8 @@ impl Primary {
         }
         env.space.reported_with_lease(env.now.mono, from, m.free_space);
         env.space.reported_size(from, m.store_size);
+        // A small disk can run out of space without a new map.
+        self.release_slots_if_too_full(pg, env);
         self.take_lease_ack(pg, env, from, &m.lease_ack);
         if m.wants_committed_to && pg.is_acting(from) {
             self.send_lease(pg, env, from);

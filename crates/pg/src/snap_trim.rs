@@ -408,6 +408,10 @@ impl Primary {
                 self.skip_clone(pg, env, clone, "no space for its large attributes; free some, and scrub the PG");
                 break;
             }
+            if in_flight.is_empty() {
+                // Otherwise we would keep our slot for as long as the source of a copy is unavailable.
+                self.interrupt_copies(pg, env, |op| op.msg.hobj.is_same_family(clone));
+            }
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.
             let yields = !in_flight.is_empty() && pg.waiting.is_lock_wanted(&head);
             if yields || self.scrub.repairs.awaits_lock(&head) || !pg.contexts.try_lock(&head, Lock::Write) {

@@ -71,8 +71,9 @@ impl ScrubSlots {
         self.requested.contains(&id)
     }
 
-    /// The PG is done, so the next one in the queue may start.
+    /// The PG is done, so the next one in the queue may start. It may still be queued itself, if it was requested alone as well.
     pub(crate) fn release_requested(&mut self, id: SpgId) {
+        self.waiting.retain(|waits| *waits != id);
         if self.requested.remove(&id) {
             self.grant_requested();
         }
@@ -142,7 +143,6 @@ impl ScrubSlots {
     pub fn forget(&mut self, id: SpgId) {
         self.local.remove(&id);
         self.remote.remove(&id);
-        self.waiting.retain(|waits| *waits != id);
         self.release_requested(id);
     }
 
@@ -185,6 +185,16 @@ mod tests {
         slots.forget(pg(9));
         slots.forget(pg(8));
         assert_eq!(slots.take_granted(), [pg(10)], "a PG that is gone makes room as well");
+    }
+
+    #[test]
+    fn a_pg_that_was_scrubbed_before_its_turn_gets_no_slot() {
+        let mut slots = ScrubSlots::new(1);
+        slots.pace = Pace::with_load(1000, Duration::from_millis(1));
+        assert_eq!([0, 1, 2].map(|n| slots.take_requested(pg(n))), [true, false, false]);
+        slots.release_requested(pg(1));
+        slots.release_requested(pg(0));
+        assert_eq!(slots.take_granted(), [pg(2)]);
     }
 
     #[test]

@@ -379,7 +379,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         // How many ops take some of the OSD's room.
         ["counted"] => {
-            c.with_pg(primary, |pg, _| pg.release_ops_for_unfound());
+            c.with_pg(primary, |pg, _| pg.release_reads_of_unfound());
             return c.pg(primary).map(|pg| pg.counted_ops().count().to_string());
         }
         ["backoffs"] => return Some(c.take_backoffs()),
