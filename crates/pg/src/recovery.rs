@@ -357,9 +357,10 @@ impl Primary {
 
     /// A full member defers the pushes that are under way, perhaps for long. If they kept their slots, no PG of this OSD could
     /// recover, and this one could not even pause and give back its reservations.
-    pub(crate) fn release_slots_if_too_full(&mut self, pg: &PgCopy, env: &mut Env) {
+    pub(crate) fn release_slots_if_too_full(&mut self, pg: &mut PgCopy, env: &mut Env) {
         if !self.recovery.slotted.is_empty() && self.is_too_full_to_recover(pg, env) {
             env.out.push(PgOutput::RecoveryDone { slots: self.recovery.release_all_slots() });
+            self.queue_recovery(pg, env);
         }
     }
 

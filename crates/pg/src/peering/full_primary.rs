@@ -39,8 +39,10 @@ impl Primary {
     ) {
         let Some(&first) = want.first().filter(|first| is_full(pg, **first)) else { return };
         let lacks = if self.is_active() { self.member_lacks_objects(pg, first) } else { infos[&first].has_missing() };
-        let tail = pg.log.tail.min(infos[&auth].log_tail);
-        let reaches_all = self.is_active() || want.iter().all(|osd| infos[osd].last_update >= tail);
+        // The authoritative log must reach us, and both together all members.
+        let tail = infos[&auth].log_tail;
+        let reaches = |osd: &OsdId| infos[osd].last_update >= tail.min(pg.log.tail);
+        let reaches_all = self.is_active() || pg.info.last_update >= tail && want.iter().all(reaches);
         let leader = match self.successor(pg, want) {
             Some(successor) if lacks => successor,
             _ if lacks && reaches_all => pg.whoami,
@@ -53,13 +55,13 @@ impl Primary {
 
     /// The one of these members that should lead, if we should not.
     fn successor(&self, pg: &PgCopy, members: &[OsdId]) -> Option<OsdId> {
-        if !is_full(pg, pg.whoami) || !self.all_activated() || !pg.info.has_missing() {
+        if !is_full(pg, pg.whoami) || !self.all_activated() || !pg.info.has_missing() || self.salvage.is_some() {
             return None;
         }
         let mut others = members.iter().copied().filter(|osd| *osd != pg.whoami);
         let all_know = others.clone().all(|osd| self.peers.lead_for_full.contains(&osd));
-        // Deletions need no space.
-        let needs_space = pg.missing.iter().any(|(_, item)| !item.is_delete);
-        others.find(|osd| all_know && needs_space && pg.is_acting(*osd) && !self.member_lacks_objects(pg, *osd))
+        // Deletions need no space. If an object is unfound, the replicas' copies are bad, which a new primary would not know.
+        let would_help = self.missing_loc.num_unfound() == 0 && pg.missing.iter().any(|(_, item)| !item.is_delete);
+        others.find(|osd| all_know && would_help && pg.is_acting(*osd) && !self.member_lacks_objects(pg, *osd))
     }
 }
