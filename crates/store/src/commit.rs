@@ -369,8 +369,10 @@ impl Committer {
         locked(&self.wal).trim(mark);
         self.free_blocks(&overlay.freed);
         {
+            // Outside the lock, since it takes longer the more metadata there is.
+            let mut refresh = base.prepare_refresh();
             let mut state = self.shared.write_state();
-            base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
+            refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
             state.layers.frozen.pop_front();
             state.backlog.pop();
             state.layers.base_ids = overlay.next_id;

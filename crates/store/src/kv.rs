@@ -135,6 +135,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     /// Tells how much space merges can rely on when the disk is full.
     fn set_reserve(&self, _bytes: u64) {}
     fn refresh(&self) -> Result<(), KvError>;
+    /// Does the part of [`Self::refresh`] that takes time, and returns the rest, to be called once. Dropping that takes time, too.
+    fn prepare_refresh(&self) -> Box<dyn FnMut() -> Result<(), KvError> + '_> {
+        Box::new(|| self.refresh())
+    }
     fn mark(&self) -> Result<Mark, KvError>;
     /// Verifies everything; `false` if something is damaged that can be rebuilt.
     fn check(&mut self) -> Result<bool, KvError>;

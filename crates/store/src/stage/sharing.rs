@@ -1,5 +1,6 @@
 //! Clones, which share the blocks of their source.
 
+use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use os::Coll;
@@ -20,12 +21,13 @@ use crate::space::Counts;
 
 impl Stage<'_> {
     fn owners(&mut self, group: u32) -> Result<&mut (Owners, bool)> {
-        if !self.owners.contains_key(&group) {
-            let row = self.state.layers.get(Table::Shared, &group_key(group))?;
-            let owners = row.map(|row| decode_row(Table::Shared, row)).transpose()?.unwrap_or_default();
-            self.owners.insert(group, (owners, false));
-        }
-        Ok(self.owners.get_mut(&group).expect("just put there"))
+        let vacant = match self.owners.entry(group) {
+            Entry::Occupied(known) => return Ok(known.into_mut()),
+            Entry::Vacant(vacant) => vacant,
+        };
+        let row = self.state.layers.get(Table::Shared, &group_key(group))?;
+        let owners = row.map(|row| decode_row(Table::Shared, row)).transpose()?.unwrap_or_default();
+        Ok(vacant.insert((owners, false)))
     }
 
     /// Whether another chunk has the extent, too.

@@ -359,10 +359,16 @@ impl KvBase for TreeBase {
     }
 
     fn refresh(&self) -> Result<(), KvError> {
+        self.prepare_refresh()()
+    }
+
+    fn prepare_refresh(&self) -> Box<dyn FnMut() -> Result<(), KvError> + '_> {
         let durable = self.lock().durable.clone();
-        let view = Arc::new(View::of(durable));
-        *self.visible.write().unwrap_or_else(|p| p.into_inner()) = view;
-        Ok(())
+        let mut view = Arc::new(View::of(durable));
+        Box::new(move || {
+            std::mem::swap(&mut *self.visible.write().unwrap_or_else(|p| p.into_inner()), &mut view);
+            Ok(())
+        })
     }
 
     fn mark(&self) -> Result<Mark, KvError> {
