@@ -40,6 +40,7 @@ pub fn profile() -> Result<bool> {
     if !bench("tests/clients/bench_threads.py", &["--reps", "1", "--seconds", "1"])?
         || !bench("tests/clients/bench.py", &LOADS)?
         || !bench("tests/clients/bench_snapshots.py", &["--snapshots", "20", "--size-mib", "16", "--reps", "1"])?
+        || !bench("tests/clients/bench_trim.py", &["--objects", "8"])?
     {
         bail!("the benchmark failed");
     }

@@ -171,6 +171,8 @@ pub struct Osd {
     pg_out: Vec<PgOutput>,
     /// PGs that may have work to do without an input.
     run_queue: BTreeSet<SpgId>,
+    /// They take turns; this one had the last.
+    last_run: Option<SpgId>,
     removals: removals::Removals,
     pg_creates: pg_creates::PgCreates,
     merges: ready_to_merge::Merges,
@@ -237,6 +239,7 @@ impl Osd {
             pg_cfg: PgConfig::for_disk(&cfg, 0, setup.is_rotational()),
             pg_out: Vec::new(),
             run_queue: BTreeSet::new(),
+            last_run: None,
             removals: removals::Removals::default(),
             pg_creates: pg_creates::PgCreates::default(),
             merges: ready_to_merge::Merges::default(),
@@ -401,7 +404,7 @@ impl Node for Osd {
             Input::Load(load) => self.scrubs.set_load(load),
             Input::Wake => self.wake(cx),
             Input::Continue => {
-                self.run_pgs(cx);
+                self.run_next_pg(cx);
                 self.delete_some(cx);
             }
             Input::Shutdown => self.shutdown(cx),

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,13 +66,15 @@ impl Osd {
         Some(answer)
     }
 
-    /// One step for each PG that has work to do without an input.
-    pub(crate) fn run_pgs(&mut self, cx: &mut Cx) {
-        for id in std::mem::take(&mut self.run_queue) {
-            let has_more = self.ask_pg(cx, id, Pg::step).unwrap_or(false);
-            if !has_more {
-                self.run_queue.remove(&id);
-            }
+    /// One step of the next PG that has work to do without an input. The driver can serve clients between two steps.
+    pub(crate) fn run_next_pg(&mut self, cx: &mut Cx) {
+        let later = self.last_run.and_then(|last| self.run_queue.range((Excluded(last), Unbounded)).next());
+        let Some(&id) = later.or(self.run_queue.first()) else { return };
+        self.run_queue.remove(&id);
+        self.last_run = Some(id);
+        let has_more = self.ask_pg(cx, id, Pg::step).unwrap_or(false);
+        if !has_more {
+            self.run_queue.remove(&id);
         }
     }
 

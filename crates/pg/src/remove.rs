@@ -13,6 +13,7 @@ use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals};
 use crate::accesses;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
+use crate::ops::SHARED_PART;
 use crate::persist::{clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
 use crate::prefetch::Prefetch;
@@ -226,12 +227,18 @@ impl PgCopy {
         mut objects: Vec<GHObject>,
         next: Option<GHObject>,
     ) -> (Vec<GHObject>, Option<GHObject>) {
-        let (mut snaps, mut bytes) = (0, 0);
+        let (mut snaps, mut bytes, mut last_large) = (0, 0, None);
         let is_too_many = |oid: &GHObject| {
-            if snaps >= BATCH_SNAPS_MAX || bytes >= BATCH_BYTES_MAX {
+            // The store prefetches for each object as if the others stayed, so it would not expect to free what they share.
+            let shares = last_large.as_ref().is_some_and(|last| oid.hobj.is_same_family(last));
+            if snaps >= BATCH_SNAPS_MAX || bytes >= BATCH_BYTES_MAX || shares {
                 return true;
             }
-            bytes += env.store.stat(coll, oid).ok().flatten().map_or(0, |stat| stat.size);
+            let size = env.store.stat(coll, oid).ok().flatten().map_or(0, |stat| stat.size);
+            if size > SHARED_PART {
+                last_large = Some(oid.hobj.clone());
+            }
+            bytes += size;
             if oid.hobj.is_snap() && !oid.is_pgmeta() {
                 snaps += self.snap_map.current(env.store, &oid.hobj).map_or(0, |snaps| snaps.len());
             }

@@ -52,6 +52,7 @@ pub use scrub_writes::{
     clear_overlaps, record_chosen, record_digests, record_rebuilt, record_replaced, record_snapset, unshare_head,
 };
 pub(crate) use snapset_splices::{SPLICES_ATTRS, snapset_bytes};
+pub(crate) use trim::SHARED_PART;
 pub use trim::{TrimError, clones_to_remove, remove_whiteout, trim_clone};
 pub use watch::{record_silence, remove_watches};
 

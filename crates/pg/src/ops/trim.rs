@@ -18,10 +18,12 @@ use super::exec::{OI_NAME, SS_NAME};
 use super::{OpEnv, WriteSet};
 use crate::object::ObjectContext;
 
-/// How many clones one write removes at most, and how large they may be together. Clients wait while the store frees
-/// their extents.
+/// How many clones one write removes at most, and the limit of their [`unshared_bytes`]. Clients wait while the store looks up
+/// the owners of each of those blocks.
 const CLONES_MAX: usize = 16;
-const BYTES_MAX: u64 = 64 << 20;
+const BYTES_MAX: u64 = 12 << 20;
+/// Objects share the lists of their blocks in parts of this size, so even a small write gives a clone a whole part of its own.
+pub(crate) const SHARED_PART: u64 = 128 << 10;
 
 /// Why a clone cannot be trimmed.
 #[derive(Debug, thiserror::Error)]
@@ -59,8 +61,9 @@ pub fn trim_clone(env: &mut OpEnv, clone: &HObject, snap: SnapId) -> Result<Box<
     let mut trim = Trim::new(env);
     let set = Arc::make_mut(&mut head_ctx.ssc);
     if left.is_empty() {
+        let further = clones_to_remove(set, clone.snap, is_removed).into_iter().skip(1);
         trim.remove_clone(set, &clone_ctx.obs.oi).ok_or(TrimError::NotInSnapSet)?;
-        trim.remove_unused_clones(env, set, &clone_ctx.obs.oi, is_removed);
+        trim.remove_further_clones(env, set, further.map(|snap| clone.with_snap(snap)));
     } else {
         let oi = trim.modify(&mut clone_ctx.obs.oi);
         trim.write.log[0].set_snaps(&left);
@@ -92,13 +95,19 @@ pub fn clones_to_remove(set: &SnapSet, clone: SnapId, is_removed: impl Fn(&SnapI
     if !set.clone_snaps.get(&clone).is_some_and(|snaps| snaps.iter().all(&is_removed)) {
         return Vec::new();
     }
-    let size = |clone: &SnapId| set.clone_size.get(clone).copied().unwrap_or(0);
-    let mut bytes = size(&clone);
+    let mut bytes = unshared_bytes(set, clone);
     let further = unused_clones(set, is_removed).filter(|other| *other != clone).take_while(|other| {
-        bytes = bytes.saturating_add(size(other));
+        bytes = bytes.saturating_add(unshared_bytes(set, *other));
         bytes <= BYTES_MAX
     });
     [clone].into_iter().chain(further).take(CLONES_MAX).collect()
+}
+
+/// About how much of a clone is in parts that it does not share with the next newer member of its family.
+fn unshared_bytes(set: &SnapSet, clone: SnapId) -> u64 {
+    let writes = set.clone_overlap.get(&clone).map_or(0, |overlap| overlap.num_intervals() as u64);
+    let size = set.clone_size.get(&clone).copied().unwrap_or(0);
+    size.min(set.clone_bytes(clone).unwrap_or(0).saturating_add(writes * SHARED_PART))
 }
 
 /// The clones whose snapshots are all removed.
@@ -164,22 +173,12 @@ impl Trim {
         Some(())
     }
 
-    /// Removes further clones of the family of `first` whose snapshots are all removed.
-    fn remove_unused_clones(
-        &mut self,
-        env: &mut OpEnv,
-        set: &mut SnapSet,
-        first: &ObjectInfo,
-        is_removed: impl Fn(&SnapId) -> bool,
-    ) {
-        let unused: Vec<SnapId> = unused_clones(set, is_removed).take(CLONES_MAX - 1).collect();
-        let mut bytes = first.size;
-        for clone in unused {
-            let found = env.contexts.load(env.store, self.coll, &first.soid.with_snap(clone));
+    fn remove_further_clones(&mut self, env: &mut OpEnv, set: &mut SnapSet, clones: impl Iterator<Item = HObject>) {
+        for clone in clones {
+            let found = env.contexts.load(env.store, self.coll, &clone);
             // A damaged or lost clone is dealt with in its own turn.
             let Some(context) = found.ok().filter(|context| context.obs.exists) else { continue };
-            bytes += context.obs.oi.size;
-            if bytes > BYTES_MAX || self.remove_clone(set, &context.obs.oi).is_none() {
+            if self.remove_clone(set, &context.obs.oi).is_none() {
                 return;
             }
         }

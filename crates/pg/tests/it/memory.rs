@@ -88,6 +88,40 @@ fn a_deletion_removes_few_large_objects_at_a_time_but_pauses_no_more_often() {
     assert!(c.pg(0).is_none() && c.most_objects_removed <= 3, "{}", c.most_objects_removed);
 }
 
+/// An object of 4 MiB with this many clones, each of which differs from the next by so many small writes.
+fn with_clones(clones: usize, writes: u64) -> (Cluster, Vec<u64>) {
+    let mut c = settled(1);
+    c.send_op(0, "a", write_at((4 << 20) - 1, "x"));
+    c.settle();
+    let snapshot = |_| {
+        let snap = c.make_snap();
+        (0..writes).for_each(|n| _ = c.send_op(0, "a", write_at((n << 17) + 100, "y")));
+        c.settle();
+        snap
+    };
+    let snaps = (0..clones).map(snapshot).collect();
+    (c, snaps)
+}
+
+#[test]
+fn the_more_clones_differ_the_fewer_are_trimmed_at_a_time() {
+    for (writes, at_a_time) in [(1, 16), (32, 3)] {
+        let (mut c, snaps) = with_clones(20, writes);
+        snaps.into_iter().for_each(|snap| c.remove_snap(snap));
+        c.settle();
+        assert_eq!((c.family(0, "a").as_str(), c.most_objects_removed), ("head, 0 keys", at_a_time));
+    }
+}
+
+#[test]
+fn a_deletion_removes_a_large_object_apart_from_its_clone() {
+    let (mut c, _) = with_clones(1, 1);
+    c.next_map(|inc, _| _ = inc.old_pools.insert(POOL));
+    c.settle();
+    // The head goes together with the PG's own object.
+    assert!(c.pg(0).is_none() && c.most_objects_removed <= 2, "{}", c.most_objects_removed);
+}
+
 #[test]
 fn only_so_many_objects_that_clients_wait_for_are_pushed_at_once() {
     let (mut c, names) = (without_recovery(), names("o", 50));

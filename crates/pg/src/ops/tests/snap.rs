@@ -265,11 +265,12 @@ fn one_write_removes_the_clones_whose_snapshots_are_all_removed() {
 
 #[test]
 fn one_write_removes_only_so_many_clones_and_bytes() {
-    for (size, left) in [(100, 4), (20 << 20, 17)] {
+    // The object's size, the length of the write after each snapshot, and how many clones are left.
+    for (size, len, left) in [(100, 1, 4), (20 << 20, 1, 4), (4 << 20, 4 << 20, 17)] {
         let mut r = Rig::new();
         for snap in 0..=20 {
             r.snaps(snap, &(1..=snap).rev().collect::<Vec<_>>());
-            assert_eq!(r.run("o", vec![write(size - 1, "x")]), 0);
+            assert_eq!(r.run("o", vec![write(size - len, "x".repeat(len as usize).leak())]), 0);
         }
         r.removed_snaps = [(1, 20)].into_iter().collect();
         r.trim("o", 1, 1);
