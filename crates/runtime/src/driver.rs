@@ -46,6 +46,8 @@ const CONTINUE_MAX: usize = 64;
 const CONTINUE_TIME_MAX: Duration = Duration::from_millis(2);
 /// How long a client is served before others, heartbeats and commits get their turn. A few KiB of requests can be seconds of work.
 const TIME_SLICE: Duration = Duration::from_millis(1);
+/// The same for a daemon, which may send hundreds of deletions at once. It is longer, so that usual batches share a commit.
+const DAEMON_TIME_SLICE: Duration = Duration::from_millis(10);
 /// How many turns may pass before their transactions and messages are sent.
 const GATHER_MAX: usize = 4;
 /// With this much data to store and to send on, nothing more is gathered: other OSDs and the disk can start on it.
@@ -63,7 +65,11 @@ struct TimeSlice {
 
 impl TimeSlice {
     fn is_over(&mut self, now: Duration) -> bool {
-        now >= *self.began.get_or_insert(now) + TIME_SLICE
+        self.used(now) >= TIME_SLICE
+    }
+
+    fn used(&mut self, now: Duration) -> Duration {
+        now.saturating_sub(*self.began.get_or_insert(now))
     }
 }
 

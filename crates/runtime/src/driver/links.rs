@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use types::EntityAddrVec;
 
 use super::control::CONTROL;
-use super::{Driver, Internal, TimeSlice};
+use super::{DAEMON_TIME_SLICE, Driver, Internal, TimeSlice};
 use crate::disk::Disk;
 use crate::net::Endpoints;
 use crate::run::RuntimeConfig;
@@ -87,12 +87,14 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.sockets.add(link, stream);
     }
 
-    /// Reads and handles messages from a socket, as far as flow control, its budget and a client's time slice allow.
+    /// Reads and handles messages from a socket, as far as flow control, its budget and its time slice allow.
     pub(super) fn serve_socket(&mut self, link: LinkId) {
         let (mut budget, mut slice) = (READ_BUDGET, TimeSlice::default());
         while self.sockets.advance(&mut self.shell, self.mono, link, &mut budget) {
             self.settle();
-            if slice.is_over(self.mono) && self.shell.serves_client(link) {
+            if slice.is_over(self.mono)
+                && (self.shell.serves_client(link) || slice.used(self.mono) >= DAEMON_TIME_SLICE)
+            {
                 self.sockets.serve_again(link);
                 self.is_flush_due = true;
                 return;

@@ -220,10 +220,13 @@ fn clients_are_not_read_while_the_node_has_no_room_and_daemons_are() {
 }
 
 #[test]
-fn clients_with_many_expensive_requests_do_not_keep_the_event_loop_to_themselves() {
+fn peers_with_many_expensive_requests_do_not_keep_the_event_loop_to_themselves() {
     const REQUESTS: usize = 300;
     // Without room at first, they are served from the queue of flow control.
-    for (first_room, workers) in [(u64::MAX, 0), (0, 0), (u64::MAX, 1)] {
+    let [client, osd] = [EntityName::client(7), EntityName::osd(7)];
+    for (peer, first_room, workers) in
+        [(client, u64::MAX, 0), (client, 0, 0), (client, u64::MAX, 1), (osd, u64::MAX, 0)]
+    {
         let start = Start { workers, ..Start::new(EntityName::osd(0), Endpoint::Public) };
         let room = start.client_room.clone();
         room.store(first_room, Ordering::Relaxed);
@@ -243,7 +246,7 @@ fn clients_with_many_expensive_requests_do_not_keep_the_event_loop_to_themselves
         let clients = [7, 8].map(|n| {
             let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
             let request = move |_| Output::Send { to: to.clone(), msg: message(1, Bytes::new()), after: None };
-            Start::new(EntityName::client(n), Endpoint::Public).run(move |_| {
+            Start::new(EntityName { num: n, ..peer }, Endpoint::Public).run(move |_| {
                 move |input, out| {
                     if let Input::Start = input {
                         out.extend((0..REQUESTS).map(&request));
