@@ -372,7 +372,7 @@ impl Pg {
     pub fn release_reads_of_unfound(&mut self) {
         let Role::Primary(p) = &self.role else { return };
         let stuck = self.pg.waiting.for_object.iter_mut().filter(|(soid, _)| p.missing_loc.is_unfound(soid));
-        stuck.flat_map(|(_, ops)| ops.iter_mut()).filter(|op| !op.access.write).for_each(|op| op.share.release());
+        stuck.flat_map(|(_, ops)| ops.iter_mut()).filter(|op| !op.access.write).for_each(|op| op.share.set_aside());
     }
 
     /// The interval is over. Ops go back to the start of the queue if we lead the PG in the next one as well (those
@@ -536,7 +536,7 @@ impl Primary {
         let here = pg.missing.contains(&soid);
         op.delayed(env.now, if here { "waiting for missing object" } else { "waiting for degraded object" });
         if !op.access.write && self.missing_loc.is_unfound(&soid) {
-            op.share.release();
+            op.share.set_aside();
         }
         pg.waiting.for_object.entry(soid.clone()).or_default().push(op);
         self.recover_soon(pg, env, &soid);
