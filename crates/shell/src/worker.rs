@@ -27,7 +27,7 @@ use crate::flow::{Flow, MESSAGE_MIN, is_command};
 use crate::read_ahead::Ahead;
 use crate::{Limits, LinkId, Sockets, Step};
 
-/// A client that sends more commands than this without waiting for a reply is no longer [exempt](crate::flow).
+/// A client with this many unanswered commands is no longer [exempt](crate::flow).
 const UNANSWERED_MAX: u32 = 64;
 
 /// What a shell passes to one of its workers, all at once and in order.
@@ -121,7 +121,7 @@ struct Served {
     dirty: bool,
     /// For [`Reports::caught_up`].
     replied: u64,
-    /// The number of its messages since the last reply.
+    /// How many more messages it has sent than it was sent.
     unanswered: u32,
     active_at: Duration,
 }
@@ -188,7 +188,7 @@ impl Worker {
                     let Some(served) = self.links.get_mut(&link) else { continue };
                     served.connection.send(&msg.encode(served.connection.features()));
                     served.replied += data_len(&msg);
-                    served.unanswered = 0;
+                    served.unanswered = served.unanswered.saturating_sub(1);
                     self.mark_dirty(link);
                 }
                 Order::SetReading { link, is_read } => {

@@ -138,6 +138,34 @@ fn commands_need_no_room_until_their_client_sends_an_operation() {
 }
 
 #[test]
+fn a_client_that_sends_commands_faster_than_they_are_answered_needs_room() {
+    let client_room = Arc::new(AtomicU64::new(0));
+    let start = Start { workers: WORKERS, client_room, ..Start::new(EntityName::osd(0), Endpoint::Public) };
+    let server = start.run(|report| {
+        move |input, out| {
+            if let Input::Message { conn, msg, .. } = input {
+                report.send(msg.tid.to_string()).unwrap();
+                out.extend((msg.tid == 9).then_some(Output::Send { to: Dest::Conn(conn), msg, after: None }));
+            }
+        }
+    });
+    let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
+    // Ten more for each reply.
+    let client = Start::new(EntityName::client(7), Endpoint::Public).run(move |_| {
+        move |input, out| {
+            if let Input::Start | Input::Message { .. } = input {
+                let commands = (0..10).map(|tid| Message::new(MCommand::default()).with_tid(tid));
+                out.extend(commands.map(|msg| Output::Send { to: to.clone(), msg, after: None }));
+            }
+        }
+    });
+    server.next();
+    let seen = std::iter::from_fn(|| server.seen.recv_timeout(Duration::from_millis(200)).ok()).take(1000).count();
+    assert!(seen < 100, "{seen}");
+    [client, server].into_iter().for_each(|node| _ = node.stop());
+}
+
+#[test]
 fn a_client_that_does_not_read_delays_nobody_else() {
     let server = echo(unlimited());
     let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
