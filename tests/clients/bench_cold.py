@@ -34,8 +34,7 @@ def ok(*args: str) -> str:
     return done.text.strip()
 
 
-def fill(cluster: Cluster, disk: str) -> None:
-    """Moves the OSD to a file, and writes small objects and an image."""
+def move_to_file(cluster: Cluster, disk: str) -> None:
     folder = os.path.join(cluster.dir, 'osd.0')
     cluster.stop('osd.0')
     shutil.rmtree(os.path.join(folder, 'store'))
@@ -44,6 +43,11 @@ def fill(cluster: Cluster, disk: str) -> None:
     cluster.start('osd.0')
     with open(cluster.conf, 'a') as conf:
         conf.write('\n[client]\nrbd_cache = false\n')
+
+
+def fill(cluster: Cluster, disk: str) -> None:
+    """Moves the OSD to a file, and writes small objects and an image."""
+    move_to_file(cluster, disk)
     for pool in POOL, 'other':
         cluster.pool(pool, pgs=32, size=1, min_size=1, app='rbd')
     cluster.rados('-p', POOL, 'bench', 600, 'write', '-b', 4096, '-t', 64, '--max-objects', OBJECTS, '--no-cleanup',

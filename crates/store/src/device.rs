@@ -15,6 +15,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use bytes::Bytes;
 use os::{DeviceSpace, FasterDevices};
 
 use crate::aligned::{ALIGN, AlignedBuf, is_aligned};
@@ -23,6 +24,7 @@ use crate::cache_guard::CacheGuard;
 use crate::cow;
 use crate::onode::BLOCK;
 use crate::raw::{DeviceError, Segments, disk};
+use crate::ring_batch;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
 /// How often something is read before it counts as damaged.
@@ -129,6 +131,14 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     /// As `read_onto`, always bypassing the cache.
     fn read_from_disk(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<()> {
         self.read_onto(off, n, out)
+    }
+    /// As `read_from_disk` of each run of blocks, with `depth` in flight; `None` if the device cannot do that.
+    fn read_together(&self, _runs: &[Run], _depth: usize) -> io::Result<Option<Bytes>> {
+        Ok(None)
+    }
+    /// Whether the page cache is known to hold all of a range.
+    fn in_page_cache(&self, _off: u64, _n: usize) -> bool {
+        false
     }
     /// The file to read from with io_uring, if it is one.
     fn file(&self) -> Option<&File> {
@@ -284,7 +294,7 @@ const DIRECT_CHUNK: usize = 1 << 20;
 
 /// Reads from this size on bypass the page cache: caching them costs more than it gains, and would evict small data
 /// that is read often.
-const DIRECT_READ: usize = 1 << 20;
+pub const DIRECT_READ: usize = 1 << 20;
 
 impl FileDevice {
     pub fn open(path: &Path, create: bool) -> io::Result<Self> {
@@ -350,10 +360,6 @@ impl FileDevice {
         let len = disk::len(&self.file).unwrap_or_default();
         let text = format!("{} has only {len} bytes, not {wanted}: its end is lost", self.name);
         io::Error::new(io::ErrorKind::UnexpectedEof, text)
-    }
-
-    fn in_page_cache(&self, off: u64, n: usize) -> bool {
-        self.tells_cached && cached_pages(&self.file, off, n).is_some_and(|pages| pages * ALIGN as u64 >= n as u64)
     }
 
     /// Appends `n` bytes to `out`, from `file` or, if it rejects the alignment, through the page cache.
@@ -571,6 +577,14 @@ impl BlockDevice for FileDevice {
         self.read_through(file, off, n, &mut aligned)?;
         out.extend_from_slice(&aligned[start..]);
         Ok(())
+    }
+
+    fn read_together(&self, runs: &[Run], depth: usize) -> io::Result<Option<Bytes>> {
+        ring_batch::read(self.direct.as_ref().unwrap_or(&self.file), runs, depth)
+    }
+
+    fn in_page_cache(&self, off: u64, n: usize) -> bool {
+        self.tells_cached && cached_pages(&self.file, off, n).is_some_and(|pages| pages * ALIGN as u64 >= n as u64)
     }
 
     fn file(&self) -> Option<&File> {

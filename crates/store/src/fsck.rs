@@ -10,10 +10,11 @@ use std::path::Path;
 use os::Coll;
 use sorted::SortedMap;
 
-use crate::alloc::{Allocator, Phys};
+use crate::alloc::{Allocator, Phys, Run};
 use crate::chunk_map::{CountedOwners, PerChunk};
 use crate::device::{Access, Devices, read_runs};
 use crate::extent::Extent;
+use crate::gather;
 use crate::key;
 use crate::kv::{self, KvError, Table};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, parse_chunk_key};
@@ -21,7 +22,7 @@ use crate::overlay::Layers;
 use crate::owners::{GROUP, Owners, parse_group_key, place};
 use crate::patch::base_key;
 use crate::raw::{self, Contents, DeviceError};
-use crate::read::{WRONG_CRC, decode_row, verify};
+use crate::read::{WRONG_CRC, contiguous_runs, decode_row, verify};
 use crate::recover::{claim_blocks, open_existing, recover};
 use crate::redb_base::without_panic;
 use crate::scratch;
@@ -401,6 +402,9 @@ impl Check<'_> {
     /// Reads the blocks of a chunk, and returns those that are damaged.
     fn blocks(&mut self, chunk: &Chunk, first: u64, owner: &str) -> Vec<Bad> {
         let mut bad: Vec<Bad> = Vec::new();
+        let mut unread: Vec<Run> = contiguous_runs(&chunk.0).flat_map(gather::places).collect();
+        unread.retain(|(first, _)| !self.used.alloc.bitmap().contains(*first));
+        gather::start_reading(&*self.devices.block, &unread);
         for ((i, block), is_intact) in (first..).zip(&chunk.0).zip(self.read_adjacent(chunk)) {
             let why = match block {
                 Block::Hole => None,

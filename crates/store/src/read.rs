@@ -8,10 +8,12 @@ use bytes::Bytes;
 use os::{Access, AccessKind, Coll, ReadError};
 use types::GHObject;
 
-use crate::alloc::Phys;
+use crate::alloc::{Phys, Run};
 use crate::buffers::ReadBuffer;
 use crate::crc::crc32c;
+use crate::device::DIRECT_READ;
 use crate::extent::Extent;
+use crate::gather::{self, Gathered};
 use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
 use crate::patch::base_key;
@@ -28,6 +30,8 @@ pub enum Source {
 
 /// How many blocks are decompressed at once by a caller that cannot wait.
 const UNPACKED_MAX: u64 = CHUNK_BLOCKS;
+/// How many runs such a caller reads from the page cache: each takes a system call.
+const RUNS_MAX: usize = 256;
 
 /// Pending pieces that overlap blocks `first..last`, in order.
 fn overlapping(pending: &BTreeMap<Phys, Piece>, first: Phys, last: Phys) -> impl Iterator<Item = &Piece> {
@@ -44,7 +48,7 @@ fn any_pending(pending: &BTreeMap<Phys, Piece>, first: Phys, last: Phys) -> bool
 }
 
 /// Splits blocks into holes, contiguous runs on the disk, and successive blocks of a compressed extent.
-fn contiguous_runs(blocks: &[Block]) -> impl Iterator<Item = &[Block]> {
+pub fn contiguous_runs(blocks: &[Block]) -> impl Iterator<Item = &[Block]> {
     blocks.chunk_by(|a, b| match (a, b) {
         (Block::Hole, Block::Hole) => true,
         (Block::Plain { phys, .. }, Block::Plain { phys: next, .. }) => phys + 1 == *next,
@@ -187,19 +191,70 @@ impl Shared {
     /// Appends blocks to `out` and verifies them. Data that is still in `pending` is read from memory even with
     /// [`Source::Disk`]. An error names the index of the bad block.
     pub fn read_blocks(&self, blocks: &[Block], from: Source, out: &mut Vec<u8>) -> Result<(), (usize, String)> {
+        self.read_blocks_with(&Gathered::default(), blocks, from, out)
+    }
+
+    /// As [`Self::read_blocks`], but waits for the disk less often. An error may name a block before the bad one.
+    fn gather_blocks(&self, blocks: &[Block], from: Source, out: &mut Vec<u8>) -> Result<(), (usize, String)> {
+        let (mut at, is_large) = (0, blocks.len() * BLOCK as usize >= DIRECT_READ);
+        for part in gather::parts(blocks) {
+            let gathered = self.gather(part, from, is_large).map_err(|e| (at, e.to_string()))?;
+            self.read_blocks_with(&gathered, part, from, out).map_err(|(i, why)| (at + i, why))?;
+            at += part.len();
+        }
+        Ok(())
+    }
+
+    /// Gives the disk all that a part of a read needs. What is not returned goes to the page cache, if it may be read there.
+    fn gather(&self, part: &[Block], from: Source, is_large: bool) -> std::io::Result<Gathered> {
+        let (device, mut runs) = (&*self.devices.block, self.runs_on_disk(part, from));
+        if runs.len() < 2 {
+            return Ok(Gathered::default());
+        }
+        if from == Source::Anywhere && is_large {
+            runs.retain(|(first, n)| !device.in_page_cache(first * BLOCK, (n * BLOCK) as usize));
+        }
+        let gathered = if from == Source::Disk || is_large { self.gatherers.read(device, &runs, from)? } else { None };
+        if gathered.is_none() && from == Source::Anywhere {
+            gather::start_reading(device, &runs);
+        }
+        Ok(gathered.unwrap_or_default())
+    }
+
+    /// The places that a read of these blocks needs, except those with data that is still in `pending`.
+    fn runs_on_disk(&self, blocks: &[Block], from: Source) -> Vec<Run> {
+        let is_unpacked = |run: &[Block]| match &run[0] {
+            Block::Packed(extent, _) => from == Source::Anywhere && self.unpacked.get(extent).is_some(),
+            _ => false,
+        };
+        let mut runs: Vec<Run> =
+            contiguous_runs(blocks).filter(|run| !is_unpacked(run)).flat_map(gather::places).collect();
+        let pending = self.lock_pending();
+        runs.retain(|(first, n)| !any_pending(&pending, *first, first + n));
+        runs
+    }
+
+    /// As [`Self::read_blocks`]; reads only what `gathered` lacks.
+    fn read_blocks_with(
+        &self,
+        gathered: &Gathered,
+        blocks: &[Block],
+        from: Source,
+        out: &mut Vec<u8>,
+    ) -> Result<(), (usize, String)> {
         let (mut i, mut last_extent) = (0, None);
         for run in contiguous_runs(blocks) {
             let start = out.len();
             match &run[0] {
                 Block::Hole => out.resize(start + run.len() * BLOCK as usize, 0),
                 Block::Plain { phys, .. } => {
-                    self.read_run(*phys, run.len(), from, out).map_err(|why| (i, why))?;
+                    self.read_run(gathered, *phys, run.len(), from, out).map_err(|why| (i, why))?;
                     let verified =
                         verify(run, &out[start..]).inspect_err(|_| self.drop_cached(&[(*phys, run.len() as u64)]));
                     verified.map_err(|(bad, why)| (i + bad, why))?;
                 }
                 Block::Packed(extent, first) => {
-                    let read = || self.read_extent(extent, from);
+                    let read = || self.read_extent_with(gathered, extent, from);
                     // Overwritten blocks cut an extent into parts, but one read of the disk proves all of them.
                     let was_read = last_extent.replace(extent.place()) == Some(extent.place());
                     let unpacked_from = if was_read { Source::Anywhere } else { from };
@@ -247,13 +302,31 @@ impl Shared {
 
     /// What is stored of a compressed extent.
     pub fn read_extent(&self, extent: &Extent, from: Source) -> Result<Vec<u8>, String> {
+        self.read_extent_with(&Gathered::default(), extent, from)
+    }
+
+    fn read_extent_with(&self, gathered: &Gathered, extent: &Extent, from: Source) -> Result<Vec<u8>, String> {
         let mut stored = Vec::with_capacity((extent.stored_blocks() * BLOCK) as usize);
-        extent.runs.iter().try_for_each(|(first, n)| self.read_run(*first, *n as usize, from, &mut stored))?;
+        extent
+            .runs
+            .iter()
+            .try_for_each(|(first, n)| self.read_run(gathered, *first, *n as usize, from, &mut stored))?;
         Ok(stored)
     }
 
     /// Reads contiguous blocks, those that are still in `pending` from memory.
-    fn read_run(&self, first: Phys, blocks: usize, from: Source, out: &mut Vec<u8>) -> Result<(), String> {
+    fn read_run(
+        &self,
+        gathered: &Gathered,
+        first: Phys,
+        blocks: usize,
+        from: Source,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        if let Some(data) = gathered.get(first, blocks as u64) {
+            out.extend_from_slice(data);
+            return Ok(());
+        }
         let (start, len) = (out.len(), blocks * BLOCK as usize);
         let waiting = pending_in(&self.lock_pending(), first, first + blocks as u64);
         if append_if_covered(&waiting, first, blocks, out) {
@@ -326,7 +399,9 @@ impl Shared {
         let mut before: Option<Result<Bytes, _>> = None;
         loop {
             let mut buf = ReadBuffer::new(now.bytes());
-            let read = self.read_blocks(&now.blocks, from, &mut buf.buf).map(|()| now.cut(buf));
+            // A second attempt reads one run after the other, to tell which is bad.
+            let read = if before.is_none() { Self::gather_blocks } else { Self::read_blocks };
+            let read = read(self, &now.blocks, from, &mut buf.buf).map(|()| now.cut(buf));
             if !self.may_be_reused(&now)
                 && let Ok(data) = read
             {
@@ -348,13 +423,16 @@ impl Shared {
         }
     }
 
-    /// As [`Self::read_object`]; `None` if that would have to wait for the disk, or fails.
+    /// As [`Self::read_object`]; `None` if that would have to wait for the disk, takes long, or fails.
     pub fn try_read_object(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Option<Bytes>> {
         let state = self.read_state();
         let Some(key) = state.key_in(coll, oid) else { return Some(None) };
         let Some(plan) = self.plan(&state, &key, off, len, Wait::No).ok()? else { return Some(None) };
         // Each read for a client is tried this way first.
         self.cache_credit.note_read(plan.bytes() as u64);
+        if plan.blocks.len() > RUNS_MAX && contiguous_runs(&plan.blocks).nth(RUNS_MAX).is_some() {
+            return None;
+        }
         let mut buffer = ReadBuffer::new(plan.bytes());
         let buf = &mut buffer.buf;
         let (mut unpacked, mut last_extent) = (0, None);

@@ -26,7 +26,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// The data if it is in memory. `None` means that [`ObjectRead::read`] would have to wait for the disk, or fails.
+    /// The data if it is in memory. `None` means that [`ObjectRead::read`] would have to wait for the disk, takes long,
+    /// or fails.
     pub fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Option<Bytes>> {
         self.shared.try_read_object(coll, oid, off, len)
     }

@@ -96,6 +96,10 @@ impl BlockDevice for Scratch {
         Ok(())
     }
 
+    fn start_reading(&self, off: u64, n: usize) {
+        self.below.start_reading(off, n);
+    }
+
     fn drop_cached(&self, off: u64, len: u64) {
         self.below.drop_cached(off, len);
     }

@@ -10,9 +10,11 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 use std::time::Duration;
 
+use bytes::Bytes;
 use sorted::SortedSet;
 use types::Uuid;
 
+use crate::alloc::Run;
 use crate::device::{BlockDevice, Devices, Layout};
 use crate::raw::{Disks, Role};
 use crate::store::OpenError;
@@ -127,9 +129,22 @@ struct Inner {
     /// The pages that were read or written since the page cache was emptied; `None` if it never was.
     cached: Option<BTreeSet<u64>>,
     waits: u64,
+    reads_singly: bool,
 }
 
 impl Inner {
+    fn check_readable(&mut self, off: u64, len: usize) -> io::Result<()> {
+        if self.reads_failing > 0 {
+            self.reads_failing -= 1;
+            return Err(io::Error::other("simulated read error"));
+        }
+        if !self.unreadable.is_empty() && pieces(off, len).any(|(page, ..)| self.unreadable.contains(&page)) {
+            self.failed_reads += 1;
+            return Err(io::Error::other("simulated unreadable sector"));
+        }
+        Ok(())
+    }
+
     /// Whether a range can be read without waiting. Usually every second page can, so that both ways to read are taken.
     fn is_cached(&self, off: u64, len: usize) -> bool {
         pieces(off, len).all(|(page, ..)| self.cached.as_ref().map_or(page % 2 == 0, |cached| cached.contains(&page)))
@@ -249,6 +264,11 @@ impl SimDevice {
         (inner.cached, inner.waits) = (Some(BTreeSet::new()), 0);
     }
 
+    /// From now on, it cannot read runs together, as where io_uring is forbidden.
+    pub fn read_singly(&self) {
+        locked(&self.inner).reads_singly = true;
+    }
+
     /// How many reads have waited for the disk since then.
     pub fn waits(&self) -> u64 {
         locked(&self.inner).waits
@@ -338,14 +358,7 @@ impl SimDevice {
 impl BlockDevice for SimDevice {
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
         let mut inner = locked(&self.inner);
-        if inner.reads_failing > 0 {
-            inner.reads_failing -= 1;
-            return Err(io::Error::other("simulated read error"));
-        }
-        if !inner.unreadable.is_empty() && pieces(off, buf.len()).any(|(page, ..)| inner.unreadable.contains(&page)) {
-            inner.failed_reads += 1;
-            return Err(io::Error::other("simulated unreadable sector"));
-        }
+        inner.check_readable(off, buf.len())?;
         inner.waits += u64::from(!inner.is_cached(off, buf.len()));
         inner.cache(off, buf.len());
         inner.now.read(off, buf)?;
@@ -465,6 +478,25 @@ impl BlockDevice for SimDevice {
         let pages: Vec<u64> = locked(&self.inner).now.pages.keys().copied().collect();
         let bytes = |run: &[u64]| run[0] * PAGE as u64..(run[0] + run.len() as u64) * PAGE as u64;
         Some(pages.chunk_by(|a, b| a + 1 == *b).map(bytes).collect())
+    }
+
+    fn read_together(&self, runs: &[Run], depth: usize) -> io::Result<Option<Bytes>> {
+        let (mut inner, mut data) = (locked(&self.inner), Vec::new());
+        if inner.reads_singly {
+            return Ok(None);
+        }
+        inner.waits += runs.len().div_ceil(depth) as u64;
+        for (first, n) in runs {
+            let (off, len, start) = (first * PAGE as u64, *n as usize * PAGE, data.len());
+            inner.check_readable(off, len)?;
+            data.resize(start + len, 0);
+            inner.now.read(off, &mut data[start..])?;
+        }
+        Ok(Some(data.into()))
+    }
+
+    fn in_page_cache(&self, off: u64, n: usize) -> bool {
+        locked(&self.inner).is_cached(off, n)
     }
 
     fn start_reading(&self, off: u64, n: usize) {

@@ -15,6 +15,7 @@ use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
 use crate::compaction::Compaction;
 use crate::device::{Devices, Layout};
+use crate::gather::Gatherers;
 use crate::holes::HolePuncher;
 use crate::key;
 use crate::onode::BLOCK;
@@ -197,6 +198,7 @@ pub struct Shared {
     chunks: Mutex<ChunkCache>,
     pub packer: Packer,
     pub unpacked: Unpacked,
+    pub gatherers: Gatherers,
     pub failed: OnceLock<String>,
     pub cache_credit: CacheCredit,
     pub coldness: Coldness,
@@ -221,6 +223,7 @@ impl Shared {
             chunks: Mutex::new(ChunkCache::new(options.chunk_cache_bytes)),
             packer: Packer::default(),
             unpacked: Unpacked::default(),
+            gatherers: Gatherers::default(),
             devices,
             options,
             disk,

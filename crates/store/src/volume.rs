@@ -20,6 +20,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
+use crate::alloc::Run;
 use crate::device::BlockDevice;
 use crate::holes::SpareBlocks;
 
@@ -372,6 +375,14 @@ impl BlockDevice for WaitForSpace {
 
     fn read_from_disk(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<()> {
         self.below.read_from_disk(off, n, out)
+    }
+
+    fn read_together(&self, runs: &[Run], depth: usize) -> io::Result<Option<Bytes>> {
+        self.below.read_together(runs, depth)
+    }
+
+    fn in_page_cache(&self, off: u64, n: usize) -> bool {
+        self.below.in_page_cache(off, n)
     }
 
     fn file(&self) -> Option<&File> {

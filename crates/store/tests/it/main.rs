@@ -7,6 +7,7 @@ mod compression;
 mod crash;
 mod damage;
 mod files;
+mod fragmented;
 mod full;
 mod full_of_metadata;
 mod gen_txn;
