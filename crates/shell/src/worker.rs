@@ -30,6 +30,29 @@ use crate::{Limits, LinkId, Sockets, Step};
 /// A client with this many unanswered commands is no longer [exempt](crate::flow).
 const UNANSWERED_MAX: u32 = 64;
 
+/// Estimates how many of a client's messages the node has not handled yet.
+#[derive(Debug, Default)]
+struct Unanswered {
+    requests: u32,
+    /// Since the last reply: they get none of their own.
+    pings: u32,
+}
+
+impl Unanswered {
+    fn add(&mut self, msg: &Message) {
+        let count = if matches!(msg.body, Body::MPing(_)) { &mut self.pings } else { &mut self.requests };
+        *count = count.saturating_add(1);
+    }
+
+    fn replied(&mut self) {
+        *self = Self { requests: self.requests.saturating_sub(1), pings: 0 };
+    }
+
+    fn are_too_many(&self) -> bool {
+        self.requests.max(self.pings) >= UNANSWERED_MAX
+    }
+}
+
 /// What a shell passes to one of its workers, all at once and in order.
 #[derive(Debug)]
 pub struct Orders {
@@ -121,8 +144,7 @@ struct Served {
     dirty: bool,
     /// For [`Reports::caught_up`].
     replied: u64,
-    /// How many more messages it has sent than it was sent.
-    unanswered: u32,
+    unanswered: Unanswered,
     active_at: Duration,
 }
 
@@ -167,7 +189,10 @@ impl Worker {
         let Lent { conn, connection } = lent;
         let idle_at = now + connection.idle();
         self.idle_check = Some(self.idle_check.map_or(idle_at, |at| at.min(idle_at)));
-        self.links.insert(link, Served { conn, connection, dirty: true, replied: 0, unanswered: 0, active_at: now });
+        self.links.insert(
+            link,
+            Served { conn, connection, dirty: true, replied: 0, unanswered: Unanswered::default(), active_at: now },
+        );
         self.flow.exempt(link);
         // The end of the handshake is still to be written.
         self.dirty.push(link);
@@ -188,7 +213,7 @@ impl Worker {
                     let Some(served) = self.links.get_mut(&link) else { continue };
                     served.connection.send(&msg.encode(served.connection.features()));
                     served.replied += data_len(&msg);
-                    served.unanswered = served.unanswered.saturating_sub(1);
+                    served.unanswered.replied();
                     self.mark_dirty(link);
                 }
                 Order::SetReading { link, is_read } => {
@@ -315,9 +340,9 @@ impl Sockets for Worker {
                     Ok(msg) => {
                         let cost = cost_of(&msg, len);
                         self.handed += cost;
-                        *unanswered = unanswered.saturating_add(1);
+                        unanswered.add(&msg);
                         let report = Report::Message { conn, msg, cost, ahead: None };
-                        if report.needs_room() || *unanswered >= UNANSWERED_MAX {
+                        if report.needs_room() || unanswered.are_too_many() {
                             self.flow.end_exemption(link);
                         }
                         self.reports.push(report);
@@ -373,6 +398,19 @@ mod tests {
     use types::osd_op::{OsdOp, op};
 
     use super::*;
+
+    #[test]
+    fn pings_add_up_only_while_nothing_is_answered() {
+        let (mut unanswered, ping) = (Unanswered::default(), Message::new(messages::MPing::default()));
+        for _ in 0..2 * UNANSWERED_MAX {
+            unanswered.add(&Message::new(messages::MCommand::default()));
+            unanswered.add(&ping);
+            unanswered.replied();
+        }
+        assert!(!unanswered.are_too_many());
+        (0..UNANSWERED_MAX).for_each(|_| unanswered.add(&ping));
+        assert!(unanswered.are_too_many());
+    }
 
     #[test]
     fn a_read_costs_what_its_reply_takes() {
