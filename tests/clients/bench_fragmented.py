@@ -17,8 +17,8 @@ from bench_cold import device_for, move_to_file, never_cached, ok
 from cluster import Clients, Cluster, default_binary
 
 OPTIONS = ['--osds', '1', '--set=mon_allow_pool_size_one=true']
-#: Each image has a pool of its own; the percentage of its blocks that are overwritten.
-OVERWRITTEN = {'untouched': 0, 'tenth': 10, 'all': 100}
+#: Each image has a pool of its own. Whether it is filled first, and the percentage of its blocks that then get small writes.
+IMAGES = {'untouched': (True, 0), 'tenth': (True, 10), 'all': (True, 100), 'thin': (False, 50)}
 #: Block size and requests in flight: a backup, and a guest's readahead.
 READS = (('4m', 2), ('128k', 1))
 
@@ -32,10 +32,11 @@ def fio(cluster: Clients, pool: str, *options: str) -> dict[str, dict[str, float
 
 
 def fill(cluster: Clients, size_mib: int) -> None:
-    for pool, percent in OVERWRITTEN.items():
+    for pool, (is_filled, percent) in IMAGES.items():
         cluster.pool(pool, pgs=1, size=1, min_size=1, app='rbd')
         cluster.run('rbd', 'create', '--size', f'{size_mib}M', '--image-feature', 'layering', f'{pool}/image')
-        fio(cluster, pool, '--rw=write', '--bs=4m', '--iodepth=2')
+        if is_filled:
+            fio(cluster, pool, '--rw=write', '--bs=4m', '--iodepth=2')
         if percent:
             fio(cluster, pool, '--rw=randwrite', '--bs=4k', '--iodepth=32', f'--io_size={size_mib * percent // 100}m')
 
@@ -53,7 +54,7 @@ def deep_scrub(cluster: Clients, pool: str) -> float:
 
 def measure(cluster: Clients, seconds: int) -> Figures:
     figures = {}
-    for pool in OVERWRITTEN:
+    for pool in IMAGES:
         for size, depth in READS:
             cpu = cpu_of(cluster)
             options = (f'--bs={size}', f'--iodepth={depth}', '--time_based', f'--runtime={seconds}')

@@ -18,6 +18,18 @@ use super::{Blocked, ReadRange};
 /// The largest synchronous read, if it is in memory. Other ops of the OSD wait meanwhile.
 const SYNC_READ_MAX: u64 = 64 << 10;
 
+/// Offset and length of all extents with the holes between them, if one read of that costs less than a read of each.
+fn dense_span(extents: &[(u64, u64)]) -> Option<(u64, u64)> {
+    const EXTENTS_MIN: usize = 16;
+    /// Holes need no disk, but memory and the time to zero it.
+    const SPAN_MAX: u64 = 8 << 20;
+    const SPAN_PER_EXTENT_MAX: u64 = 32 << 10;
+    let ((start, _), (last, len)) = (extents.first()?, extents.last()?);
+    let span = last + len - start;
+    let is_dense = span <= SPAN_MAX.min(extents.len() as u64 * SPAN_PER_EXTENT_MAX);
+    (extents.len() >= EXTENTS_MIN && is_dense).then_some((*start, span))
+}
+
 impl Exec<'_, '_> {
     /// Reads a range within the object; `None` if that must be done asynchronously.
     fn bytes(&mut self, off: u64, len: u64) -> Step<Option<Bytes>> {
@@ -111,6 +123,22 @@ impl Exec<'_, '_> {
         Ok(extents)
     }
 
+    /// Appends the data of each extent, as far as it is there yet.
+    fn read_extents(&mut self, extents: &[(u64, u64)], pieces: &mut Vec<Bytes>) -> Step {
+        // Holes do not count against the limit of a request's size, so only its first read may include them.
+        let Some((start, span)) = dense_span(extents).filter(|_| self.data_bytes == 0) else {
+            for (off, len) in extents {
+                pieces.push(self.bytes(*off, *len)?.unwrap_or_default());
+            }
+            return Ok(());
+        };
+        if let Some(all) = self.bytes(start, span)? {
+            pieces.extend(extents.iter().map(|(off, len)| all.slice((off - start) as usize..).slice(..*len as usize)));
+        }
+        self.data_bytes = extents.iter().map(|(_, len)| len).sum();
+        Ok(())
+    }
+
     /// `MAPEXT`: the extents that have data.
     pub fn map_extents(&mut self, offset: u64, length: u64) -> Step<Bytes> {
         let extents = self.extents(offset, length)?;
@@ -135,9 +163,7 @@ impl Exec<'_, '_> {
         // The first is set below, to the list of extents and the length of the others.
         let mut pieces = Vec::with_capacity(1 + extents.len());
         pieces.push(Bytes::new());
-        for (off, len) in &extents {
-            pieces.push(self.bytes(*off, *len)?.unwrap_or_default());
-        }
+        self.read_extents(&extents, &mut pieces)?;
         let total: usize = pieces.iter().map(Bytes::len).sum();
         let mut e = Encoder::with_capacity(0, 8 + 16 * extents.len());
         e.put(&extents);

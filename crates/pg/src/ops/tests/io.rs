@@ -174,6 +174,21 @@ fn a_large_sparse_read_has_its_data_in_a_buffer_of_its_own() {
 }
 
 #[test]
+fn many_extents_close_together_are_read_at_once() {
+    for (step, reads) in [(16 << 10, 1), (128 << 10, 0)] {
+        let mut r = Rig::new();
+        let extents: Vec<(u64, u64)> = (1..=40).map(|n| (n * step, 4096)).collect();
+        let data: Vec<u8> = (0..40 * 4096).map(|i| (1 + i % 251) as u8).collect();
+        for ((off, len), part) in extents.iter().zip(data.chunks(4096)) {
+            assert_eq!(r.run("o", vec![OsdOp::extent(op::WRITE, *off, *len, part.to_vec())]), 0);
+        }
+        let (result, out) = r.one("o", OsdOp::extent(op::SPARSE_READ, 0, 8 << 20, ""));
+        assert!(result == 0 && out == denc::to_bytes(&(extents, Bytes::from(data)), 0));
+        assert_eq!(r.bulk_reads.len(), reads);
+    }
+}
+
+#[test]
 fn a_digest_comes_from_the_checksum_of_the_frame() {
     let mut r = Rig::new();
     let data = Bytes::from(vec![7_u8; 200_000]);
