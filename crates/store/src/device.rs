@@ -136,6 +136,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn read_together(&self, _runs: &[Run], _depth: usize) -> io::Result<Option<Bytes>> {
         Ok(None)
     }
+    /// Whether [`Self::in_page_cache`] can tell.
+    fn tells_cached(&self) -> bool {
+        false
+    }
     /// Whether the page cache is known to hold all of a range.
     fn in_page_cache(&self, _off: u64, _n: usize) -> bool {
         false
@@ -368,6 +372,8 @@ impl FileDevice {
         while done < n {
             match append(file, off + done as u64, n - done, 0, out) {
                 Err(e) if e.kind() == io::ErrorKind::InvalidInput && !std::ptr::eq(file, &self.file) => {
+                    // For a scrub, a cached copy would hide damage on the disk.
+                    self.drop_cached(off, n as u64);
                     file = &self.file;
                 }
                 Ok(0) => {
@@ -583,6 +589,10 @@ impl BlockDevice for FileDevice {
         ring_batch::read(self.direct.as_ref().unwrap_or(&self.file), runs, depth)
     }
 
+    fn tells_cached(&self) -> bool {
+        self.tells_cached
+    }
+
     fn in_page_cache(&self, off: u64, n: usize) -> bool {
         self.tells_cached && cached_pages(&self.file, off, n).is_some_and(|pages| pages * ALIGN as u64 >= n as u64)
     }
@@ -746,6 +756,20 @@ mod tests {
         file.set_len(4096).unwrap();
         assert!(error().starts_with(&format!("{} has shrunk from 8192 to 4096 bytes", path.display())), "{}", error());
         std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_read_from_the_disk_that_is_refused_for_its_alignment_uses_nothing_cached() {
+        let path = std::env::temp_dir().join(format!("spirula-unaligned-{}", std::process::id()));
+        let device = FileDevice::open(&path, true).unwrap();
+        std::fs::remove_file(path).unwrap();
+        device.write_at(0, &vec![7; 2 << 20]).unwrap();
+        device.sync().unwrap();
+        let is_refused = device.direct.as_ref().is_some_and(|file| file.read_at(&mut [0; 3], 1).is_err());
+        let mut out = Vec::new();
+        device.read_from_disk((1 << 20) + 1, 3, &mut out).unwrap();
+        assert_eq!(out, [7; 3]);
+        assert!(!is_refused || !device.in_page_cache(0, 2 << 20));
     }
 
     #[test]

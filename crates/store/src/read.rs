@@ -211,10 +211,12 @@ impl Shared {
         if runs.len() < 2 {
             return Ok(Gathered::default());
         }
-        if from == Source::Anywhere && is_large {
+        // A direct read of cached data would cost a request for each run.
+        let is_direct = from == Source::Disk || is_large && device.tells_cached();
+        if is_direct && from == Source::Anywhere {
             runs.retain(|(first, n)| !device.in_page_cache(first * BLOCK, (n * BLOCK) as usize));
         }
-        let gathered = if from == Source::Disk || is_large { self.gatherers.read(device, &runs, from)? } else { None };
+        let gathered = if is_direct { self.gatherers.read(device, &runs, from)? } else { None };
         if gathered.is_none() && from == Source::Anywhere {
             gather::start_reading(device, &runs);
         }
@@ -399,8 +401,8 @@ impl Shared {
         let mut before: Option<Result<Bytes, _>> = None;
         loop {
             let mut buf = ReadBuffer::new(now.bytes());
-            // A second attempt reads one run after the other, to tell which is bad.
-            let read = if before.is_none() { Self::gather_blocks } else { Self::read_blocks };
+            // After an error, one run is read after the other, to tell which is bad.
+            let read = if matches!(before, Some(Err(_))) { Self::read_blocks } else { Self::gather_blocks };
             let read = read(self, &now.blocks, from, &mut buf.buf).map(|()| now.cut(buf));
             if !self.may_be_reused(&now)
                 && let Ok(data) = read

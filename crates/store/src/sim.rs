@@ -130,6 +130,7 @@ struct Inner {
     cached: Option<BTreeSet<u64>>,
     waits: u64,
     reads_singly: bool,
+    hides_cache: bool,
 }
 
 impl Inner {
@@ -267,6 +268,11 @@ impl SimDevice {
     /// From now on, it cannot read runs together, as where io_uring is forbidden.
     pub fn read_singly(&self) {
         locked(&self.inner).reads_singly = true;
+    }
+
+    /// From now on, it does not tell what is in the page cache, as before Linux 6.5.
+    pub fn hide_cache(&self) {
+        locked(&self.inner).hides_cache = true;
     }
 
     /// How many reads have waited for the disk since then.
@@ -495,8 +501,12 @@ impl BlockDevice for SimDevice {
         Ok(Some(data.into()))
     }
 
+    fn tells_cached(&self) -> bool {
+        !locked(&self.inner).hides_cache
+    }
+
     fn in_page_cache(&self, off: u64, n: usize) -> bool {
-        locked(&self.inner).is_cached(off, n)
+        self.tells_cached() && locked(&self.inner).is_cached(off, n)
     }
 
     fn start_reading(&self, off: u64, n: usize) {

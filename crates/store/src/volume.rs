@@ -381,6 +381,10 @@ impl BlockDevice for WaitForSpace {
         self.below.read_together(runs, depth)
     }
 
+    fn tells_cached(&self) -> bool {
+        self.below.tells_cached()
+    }
+
     fn in_page_cache(&self, off: u64, n: usize) -> bool {
         self.below.in_page_cache(off, n)
     }

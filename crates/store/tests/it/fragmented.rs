@@ -75,6 +75,9 @@ fn hundreds_of_runs_are_left_to_another_thread_even_if_they_are_in_memory() {
     reader.read(pg(0), &object(0), 0, SIZE as u64).unwrap();
     assert!(reader.try_read_now(pg(0), &object(0), 0, 1 << 20).unwrap().unwrap() == content[..1 << 20]);
     assert!(reader.try_read_now(pg(0), &object(0), 0, SIZE as u64).is_none());
+    disk.block.hide_cache();
+    assert!(reader.read(pg(0), &object(0), 0, SIZE as u64).unwrap().unwrap() == content);
+    assert_eq!(disk.block.waits(), 0, "the thread finds them in memory");
 }
 
 #[test]

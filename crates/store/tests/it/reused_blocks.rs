@@ -1,6 +1,7 @@
 //! Blocks that get other data with the same checksum, which is what all pages have that end with their own crc32c.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Barrier, Mutex};
 
 use bytes::Bytes;
@@ -40,16 +41,28 @@ fn first_page(store: &dyn ObjectRead, n: u64) -> Bytes {
 struct Pausing {
     below: Arc<dyn BlockDevice>,
     pause: Mutex<Option<Arc<Barrier>>>,
+    single_reads: AtomicU64,
+}
+
+impl Pausing {
+    fn with_pause<T>(&self, read: impl FnOnce() -> T) -> T {
+        let pause = self.pause.lock().unwrap().take();
+        let wait = || pause.iter().for_each(|barrier| _ = [barrier.wait(), barrier.wait()]);
+        wait();
+        let read = read();
+        wait();
+        read
+    }
 }
 
 impl BlockDevice for Pausing {
     fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
-        let pause = self.pause.lock().unwrap().take();
-        let wait = || pause.iter().for_each(|barrier| _ = [barrier.wait(), barrier.wait()]);
-        wait();
-        let read = self.below.read_at(off, buf);
-        wait();
-        read
+        self.single_reads.fetch_add(1, Ordering::Relaxed);
+        self.with_pause(|| self.below.read_at(off, buf))
+    }
+
+    fn read_together(&self, runs: &[(u64, u64)], depth: usize) -> io::Result<Option<Bytes>> {
+        self.with_pause(|| self.below.read_together(runs, depth))
     }
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
@@ -72,7 +85,7 @@ impl BlockDevice for Pausing {
 /// Its file system is so small that freed blocks are used again at once.
 fn new_store() -> (Arc<Pausing>, Store) {
     let mut devices = SimDisk::within(24 << 20).0.devices();
-    let block = Arc::new(Pausing { below: devices.block, pause: Mutex::default() });
+    let block = Arc::new(Pausing { below: devices.block, pause: Mutex::default(), single_reads: 0.into() });
     devices.block = block.clone();
     let store = Store::open_devices(devices, options(), "sim", &superblock()).unwrap();
     store.submit(0, &first_txn()).unwrap();
@@ -115,4 +128,24 @@ fn a_slow_read_does_not_return_the_data_of_the_object_that_got_its_blocks() {
             assert!(read.join().unwrap() == pages(2)[..4096], "gets them back: {gets_them_back}");
         });
     }
+}
+
+#[test]
+fn scattered_blocks_are_read_together_again_if_others_were_freed_meanwhile() {
+    let ((block, store), barrier) = (new_store(), Arc::new(Barrier::new(2)));
+    write(&store, 0, 1);
+    write(&store, 1, 2);
+    let data = pages(1).slice(..4096);
+    change(&store, TxOp::Write { coll: pg(0), oid: object(0), off: 8192, data, fadvise: 0 });
+    *block.pause.lock().unwrap() = Some(barrier.clone());
+    block.single_reads.store(0, Ordering::Relaxed);
+    let reader = store.reader();
+    std::thread::scope(|scope| {
+        let read = scope.spawn(move || reader.read_from_disk(pg(0), &object(0), 0, u64::MAX));
+        barrier.wait();
+        change(&store, TxOp::Remove { coll: pg(0), oid: object(1) });
+        (0..3).for_each(|_| _ = barrier.wait());
+        assert!(read.join().unwrap().unwrap().unwrap() == pages(1));
+    });
+    assert_eq!(block.single_reads.load(Ordering::Relaxed), 0);
 }
