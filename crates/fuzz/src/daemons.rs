@@ -195,9 +195,12 @@ impl Host {
                             self.failed = true;
                         }
                     },
-                    Output::Read { token, coll, oid, off, len, .. } => {
+                    Output::Read { token, coll, oid, off, len } => {
                         let result = self.store.read(coll, &oid, off, len);
                         inputs.push_back(Input::ReadDone { token, result });
+                    }
+                    Output::ScrubRead { token, read } => {
+                        inputs.push_back(Input::ReadDone { token, result: read.read_from(&self.store) });
                     }
                     Output::Exit { .. } => self.failed = true,
                     _ => {}

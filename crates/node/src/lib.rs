@@ -24,7 +24,7 @@ use std::time::Duration;
 use auth::{CryptoKey, Protection};
 use bytes::Bytes;
 use messages::Message;
-use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, Transaction};
+use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
 use types::options::Config;
 use types::{EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
 
@@ -258,8 +258,11 @@ pub enum Output {
         oid: GHObject,
         off: u64,
         len: u64,
-        /// Read from the disk instead of a cache, for scrubs.
-        fresh: bool,
+    },
+    /// The same for a deep scrub.
+    ScrubRead {
+        token: Token,
+        read: ScrubRead,
     },
     /// Gets into memory what the store needs for these accesses; `ReadDone` follows, without data or an error.
     Prefetch {

@@ -12,6 +12,7 @@ mod memstore;
 mod read;
 mod read_through;
 mod residency;
+mod scrub_read;
 mod splice;
 mod transaction;
 mod wire;
@@ -25,5 +26,6 @@ pub use read::{
 };
 pub use read_through::{ColdStore, ReadThrough};
 pub use residency::{Access, AccessKind, Residency};
+pub use scrub_read::ScrubRead;
 pub use splice::{Splice, spliced};
 pub use transaction::{OBJECT_SIZE_MAX, Transaction, TxOp};

@@ -253,6 +253,11 @@ pub trait ObjectRead {
         CompressionCounts::default()
     }
 
+    /// How much data was moved after [`ScrubRead`](crate::ScrubRead)s since the store was opened.
+    fn defragmented_bytes(&self) -> u64 {
+        0
+    }
+
     /// The space used by each pool's data. Pools without data may be missing.
     fn space_by_pool(&self) -> SortedMap<PoolId, PoolSpace>;
 }

@@ -137,6 +137,10 @@ impl<T: ReadThrough> ObjectRead for T {
         self.below().space_for_checkpoint()
     }
 
+    fn defragmented_bytes(&self) -> u64 {
+        self.below().defragmented_bytes()
+    }
+
     fn compression_counts(&self) -> CompressionCounts {
         self.below().compression_counts()
     }

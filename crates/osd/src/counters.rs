@@ -72,6 +72,7 @@ impl Osd {
             .with("compress_inline_count", compression.inline)
             .with("compress_success_count", compression.kept)
             .with("compress_rejected_count", compression.rejected)
+            .with("defragmented_bytes", store.defragmented_bytes())
             .with("bluestore_allocated", s.allocated)
             .with("bluestore_stored", s.stored)
             .with("bluestore_compressed", s.compressed.compressed)

@@ -100,10 +100,15 @@ impl Osd {
                 self.disk_latency.write_submitted(token, cx.now.mono);
                 cx.out.push(Output::Submit { token, txn });
             }
-            PgOutput::Read { token, coll, oid, off, len, fresh } => {
+            PgOutput::Read { token, coll, oid, off, len } => {
                 self.reads.insert(token, id);
                 self.disk_latency.read_submitted(token, cx.now.mono);
-                cx.out.push(Output::Read { token, coll, oid, off, len, fresh });
+                cx.out.push(Output::Read { token, coll, oid, off, len });
+            }
+            PgOutput::ScrubRead { token, read } => {
+                self.reads.insert(token, id);
+                self.disk_latency.read_submitted(token, cx.now.mono);
+                cx.out.push(Output::ScrubRead { token, read });
             }
             PgOutput::Prefetch { token, accesses } => {
                 self.reads.insert(token, id);

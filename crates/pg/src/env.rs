@@ -120,8 +120,11 @@ pub enum PgOutput {
         oid: GHObject,
         off: u64,
         len: u64,
-        /// From the disk itself, not from what memory keeps of it: for scrubs.
-        fresh: bool,
+    },
+    /// The same for a deep scrub.
+    ScrubRead {
+        token: Token,
+        read: os::ScrubRead,
     },
     /// See [`node::Output::Prefetch`]; `Pg::read_done` follows.
     Prefetch {

@@ -83,7 +83,7 @@ impl Reads {
 }
 
 impl Pg {
-    /// Answers `PgOutput::Read` and `PgOutput::Prefetch`.
+    /// Answers `PgOutput::Read`, `PgOutput::ScrubRead` and `PgOutput::Prefetch`.
     pub fn read_done(&mut self, env: &mut Env, token: Token, result: Result<Option<Bytes>, ReadError>) {
         let pg = &mut self.pg;
         if let Some(id) = pg.reads.by_token.remove(&token) {
@@ -172,7 +172,7 @@ impl PgCopy {
         for range in ranges {
             let token = env.tokens.next();
             let (coll, oid) = (self.coll(), range.soid.clone().into());
-            env.out.push(PgOutput::Read { token, coll, oid, off: range.off, len: range.len, fresh: false });
+            env.out.push(PgOutput::Read { token, coll, oid, off: range.off, len: range.len });
             self.reads.by_token.insert(token, id);
             left.insert(token, range);
         }

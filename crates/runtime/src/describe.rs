@@ -46,6 +46,7 @@ pub fn output(output: &Output) -> Option<String> {
         }
         Output::Submit { token, txn } => format!("out: submit {token:?}, {} steps", txn.ops.len()),
         Output::Read { token, oid, off, len, .. } => format!("out: read {token:?} {oid} {off}~{len}"),
+        Output::ScrubRead { token, read } => format!("out: read {token:?} {} {:?} for a scrub", read.oid, read.ranges),
         Output::Prefetch { token, accesses } => format!("out: prefetch {token:?}, {} accesses", accesses.len()),
         Output::Close { conn } => format!("out: close {conn:?}"),
         Output::Exit { code } => format!("out: exit {code}"),

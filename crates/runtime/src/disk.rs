@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, Transaction};
-use store::ReadRequest;
+use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
+use store::{ReadRequest, Scattered, Scrubbed};
 use tokio::sync::mpsc;
 use types::GHObject;
 
@@ -72,6 +72,9 @@ pub trait Disk {
     /// Begins to compact its metadata.
     fn compact(&mut self) {}
 
+    /// Stores blocks together that [`BulkRead::scrub`] has found scattered.
+    fn defragment(&mut self, _scattered: &Scattered) {}
+
     /// Reads, including all submitted transactions.
     fn reader(&self) -> &dyn ObjectRead;
 
@@ -111,11 +114,17 @@ pub trait Disk {
 
 /// Reads from any thread.
 pub trait BulkRead: Send + Sync {
-    /// As [`ObjectRead::read`]. With `fresh`, caches are bypassed, to check the disk itself.
+    /// As [`ObjectRead::read`].
     ///
     /// # Errors
     /// As [`ObjectRead::read`].
-    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64, fresh: bool) -> Result<Option<Bytes>, ReadError>;
+    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError>;
+
+    /// Reads for a deep scrub.
+    ///
+    /// # Errors
+    /// As [`ObjectRead::read`].
+    fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError>;
 
     /// Data that is in memory. `None` if it is not, or if the object does not exist.
     fn try_read(&self, _coll: Coll, _oid: &GHObject, _off: u64, _len: u64) -> Option<Bytes> {
@@ -147,7 +156,11 @@ impl MemDisk {
 struct NoBulk;
 
 impl BulkRead for NoBulk {
-    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64, _: bool) -> Result<Option<Bytes>, ReadError> {
+    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<Bytes>, ReadError> {
+        Ok(None)
+    }
+
+    fn scrub(&self, _: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
         Ok(None)
     }
 }
@@ -197,6 +210,10 @@ impl<D: Disk + ?Sized> Disk for Box<D> {
 
     fn compact(&mut self) {
         (**self).compact();
+    }
+
+    fn defragment(&mut self, scattered: &Scattered) {
+        (**self).defragment(scattered);
     }
 
     fn reader(&self) -> &dyn ObjectRead {

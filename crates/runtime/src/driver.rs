@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use msgr::LinkError;
 use node::{Input, Node, Now};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
-use store::ReadRequest;
+use store::{ReadRequest, Scattered};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use types::{UTime, error_chain};
@@ -76,7 +76,7 @@ impl TimeSlice {
 /// Events from other tasks.
 enum Internal {
     Dialled { link: LinkId, stream: io::Result<TcpStream> },
-    ReadDone(Completion),
+    ReadDone(Completion, Vec<Scattered>),
     Prefetched(PrefetchId),
 }
 
@@ -391,9 +391,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
             Effect::Compress(pools) => self.disk.set_compression(pools),
             Effect::CacheBytes(bytes) => self.disk.set_cache_bytes(bytes),
             Effect::Compact => self.disk.compact(),
-            Effect::Read { token, coll, oid, off, len, fresh } => {
-                self.read(ReadRequest { token: token.0, coll, oid, off, len }, fresh);
+            Effect::Read { token, coll, oid, off, len } => {
+                self.read(ReadRequest { token: token.0, coll, oid, off, len });
             }
+            Effect::ScrubRead { token, read } => self.scrub_read(token, read),
             Effect::Prefetch { id, accesses } => self.prefetch(id, accesses),
             Effect::Precompress { id, payloads } => self.precompress(id, payloads),
             Effect::Dial { link, addr } => self.dial(link, addr),
@@ -432,7 +433,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
     fn take_internal(&mut self, internal: Internal) {
         match internal {
             Internal::Dialled { link, stream } => self.dialled(link, stream),
-            Internal::ReadDone(done) => self.completed.push(done),
+            Internal::ReadDone(done, scattered) => {
+                scattered.iter().for_each(|blocks| self.disk.defragment(blocks));
+                self.completed.push(done);
+            }
             Internal::Prefetched(id) => {
                 self.shell.prefetched(id);
                 self.settle();

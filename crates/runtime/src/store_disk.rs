@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, Transaction};
-use store::{OpenError, Options, ReadRequest, Reader, RingReads, Store, StoreEvent};
+use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
+use store::{OpenError, Options, ReadRequest, Reader, RingReads, Scattered, Scrubbed, Store, StoreEvent};
 use types::GHObject;
 
 use crate::disk::{BulkRead, CompletionQueue, Completions, Disk, completions};
@@ -87,6 +87,12 @@ impl Disk for StoreDisk {
         }
     }
 
+    fn defragment(&mut self, scattered: &Scattered) {
+        if let Some(store) = self.store.as_ref().filter(|_| !self.failed) {
+            store.defragment(scattered);
+        }
+    }
+
     fn set_compression(&mut self, pools: PoolCompression) {
         if let Some(store) = &self.store {
             store.set_compression(pools);
@@ -126,11 +132,12 @@ impl Disk for StoreDisk {
 }
 
 impl BulkRead for Reader {
-    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64, fresh: bool) -> Result<Option<Bytes>, ReadError> {
-        match fresh {
-            true => self.read_from_disk(coll, oid, off, len),
-            false => ObjectRead::read(self, coll, oid, off, len),
-        }
+    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
+        ObjectRead::read(self, coll, oid, off, len)
+    }
+
+    fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
+        Reader::scrub(self, read)
     }
 
     fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Bytes> {

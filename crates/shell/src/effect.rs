@@ -32,7 +32,11 @@ pub enum Effect {
         oid: GHObject,
         off: u64,
         len: u64,
-        fresh: bool,
+    },
+    /// See [`node::Output::ScrubRead`]. Answer with [`node::Input::ReadDone`].
+    ScrubRead {
+        token: Token,
+        read: os::ScrubRead,
     },
     /// Read what the store needs for these accesses, on another thread. Answer with
     /// [`Shell::prefetched`](crate::Shell::prefetched).

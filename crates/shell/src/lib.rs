@@ -651,7 +651,8 @@ impl<N: Node> Shell<N> {
             Output::Compress(pools) => Effect::Compress(pools),
             Output::CacheBytes(bytes) => Effect::CacheBytes(bytes),
             Output::Compact => Effect::Compact,
-            Output::Read { token, coll, oid, off, len, fresh } => Effect::Read { token, coll, oid, off, len, fresh },
+            Output::Read { token, coll, oid, off, len } => Effect::Read { token, coll, oid, off, len },
+            Output::ScrubRead { token, read } => Effect::ScrubRead { token, read },
             Output::Prefetch { token, accesses } => {
                 Effect::Prefetch { id: PrefetchId(Requester::Node(token)), accesses }
             }

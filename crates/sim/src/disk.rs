@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use node::Token;
-use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, Statfs, Transaction, TxOp};
+use os::{
+    Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Statfs, Transaction, TxOp,
+};
 use sorted::SortedMap;
 use store::sim::{CrashLoss, SimDisk};
-use store::{BlockDevice, Options, Reader, Role, Store, Superblock};
+use store::{BlockDevice, Options, Reader, Role, Scattered, Scrubbed, Store, Superblock};
 use types::{GHObject, Uuid};
 
 use crate::corruption::{Allowed, CorruptObjects};
@@ -25,6 +27,17 @@ pub trait SimStore {
     /// The state that certainly survives a crash, if the store can tell.
     fn durable(&self) -> Option<&dyn ObjectRead> {
         None
+    }
+    /// Reads for a deep scrub.
+    ///
+    /// # Errors
+    /// As [`ObjectRead::read`].
+    fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
+        Ok(read.read_from(self.reader())?.map(|data| Scrubbed { data, scattered: Vec::new() }))
+    }
+    /// Stores blocks together that [`Self::scrub`] has found scattered, and returns whether it did.
+    fn defragment(&mut self, _scattered: &Scattered) -> bool {
+        false
     }
     /// Reads what the accesses need.
     fn prefetch(&self, _accesses: &[Access]) {}
@@ -258,6 +271,16 @@ impl SimStore for StoreDisk {
 
     fn reader(&self) -> &dyn ObjectRead {
         &self.store().1
+    }
+
+    fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
+        self.store().1.scrub(read)
+    }
+
+    fn defragment(&mut self, scattered: &Scattered) -> bool {
+        let is_moved = self.store().0.defragment(scattered);
+        self.pending += usize::from(is_moved);
+        is_moved
     }
 
     fn prefetch(&self, accesses: &[Access]) {

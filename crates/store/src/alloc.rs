@@ -158,6 +158,23 @@ impl Allocator {
 
     /// Allocates `n` blocks in as few runs as a search from the cursor finds; `None` if fewer are free.
     pub fn alloc(&mut self, n: u64) -> Option<Vec<Run>> {
+        self.alloc_if(n, |_| true)
+    }
+
+    /// As [`Self::alloc`], if `suits` accepts the runs. Otherwise the next search begins behind them.
+    pub fn alloc_if(&mut self, n: u64, suits: impl FnOnce(&[Run]) -> bool) -> Option<Vec<Run>> {
+        let runs = self.take(n)?;
+        if !suits(&runs) {
+            runs.iter().for_each(|(first, n)| _ = self.used.change(*first..first + n, false));
+            self.cursor = self.cursor.min(self.never_written);
+            return None;
+        }
+        runs.iter().for_each(|(first, n)| self.mark_filled(*first..first + n));
+        Some(runs)
+    }
+
+    /// Searches `n` blocks, and marks them as used.
+    fn take(&mut self, n: u64) -> Option<Vec<Run>> {
         if self.blocks - self.used() < n {
             return None;
         }
@@ -197,7 +214,6 @@ impl Allocator {
             }
             left -= end - start;
             self.cursor = end;
-            self.mark_filled(start..end);
             runs.push((start, end - start));
         }
         Some(runs)
@@ -358,6 +374,18 @@ mod tests {
         }
         seen.sort_unstable();
         assert_eq!(seen, (1..130).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn runs_that_do_not_suit_stay_free_and_unwritten() {
+        let mut a = Allocator::new(1000);
+        a.alloc(9).unwrap();
+        a.free((2, 2));
+        a.mark_hole(2..4);
+        a.go_to(1);
+        assert_eq!(a.alloc_if(5, |runs| runs != [(2, 2), (10, 3)]), None);
+        assert_eq!((a.used(), a.spare(), a.never_written()), (8, 0, 10));
+        assert_eq!(a.alloc_if(5, |runs| runs.len() == 1), Some(vec![(10, 5)]));
     }
 
     #[test]

@@ -10,7 +10,6 @@
 //! ```
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -45,7 +44,8 @@ const FREED_TOGETHER: usize = 4096;
 /// A submitted transaction.
 #[derive(Debug)]
 pub struct Queued {
-    pub token: u64,
+    /// `None` if nobody waits for it.
+    pub token: Option<u64>,
     pub record: Record,
     /// Where its large data goes, …
     pub direct: Vec<Phys>,
@@ -173,10 +173,15 @@ impl Committer {
 
     /// Must be called in the order of transaction numbers. The transaction is committed after the next
     /// [`Self::release`].
-    pub fn enqueue(&self, token: u64, record: Record, direct: Vec<Piece>) {
+    pub fn enqueue(&self, token: Option<u64>, record: Record, direct: Vec<Piece>) {
         let places = direct.iter().map(|p| p.phys).collect();
         let data_end = self.direct_writes.put(direct);
         locked(&self.queue).items.push_back(Queued { token, record, direct: places, data_end });
+    }
+
+    /// How many transactions without a token wait for their commit to begin.
+    pub fn queued_without_token(&self) -> usize {
+        locked(&self.queue).items.iter().filter(|q| q.token.is_none()).count()
     }
 
     /// Allows everything queued to be committed, as one batch if it fits.
@@ -276,7 +281,7 @@ impl Committer {
             wal.next_txn() - 1
         };
         self.shared.devices.wal.sync().map_err(|e| self.fail("the log cannot be synced", e))?;
-        report(Committed { tokens: batch.iter().map(|q| q.token).collect() });
+        report(Committed { tokens: batch.iter().filter_map(|q| q.token).collect() });
         let bytes = {
             let mut deferred = locked(&self.deferred);
             for piece in batch.into_iter().flat_map(|q| q.record.pieces) {
@@ -395,7 +400,7 @@ impl Committer {
             part.sort_unstable();
             {
                 let mut state = self.shared.write_state();
-                self.shared.times_freed.fetch_add(1, Ordering::SeqCst);
+                self.shared.recently_freed.note(&part);
                 state.pending_free -= part.iter().map(|(_, n)| n).sum::<u64>();
                 let mut alloc = state.alloc.lock();
                 part.iter().for_each(|run| alloc.free(*run));

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use os::{Access, AccessKind, Coll, ReadError};
-use types::GHObject;
+use types::{GHObject, IntervalSet};
 
 use crate::alloc::{Phys, Run};
 use crate::buffers::ReadBuffer;
 use crate::crc::crc32c;
 use crate::device::DIRECT_READ;
 use crate::extent::Extent;
+use crate::freed::FreedMark;
 use crate::gather::{self, Gathered};
 use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
@@ -126,15 +126,21 @@ pub struct Plan {
     pub off: u64,
     pub end: u64,
     pub blocks: Vec<Block>,
-    /// [`Shared::times_freed`] at the look-up.
-    times_freed: u64,
+    /// Taken at the look-up.
+    pub mark: FreedMark,
 }
+
+/// Whole blocks that were read, and their plan; `None` if there is no such object.
+type Planned = Option<(Plan, Bytes)>;
+
+/// Plans a read of the object with this key.
+type LookUp<'a> = dyn Fn(&State, &[u8], Wait) -> Result<Option<Plan>, KvError> + 'a;
 
 impl Plan {
     /// Cuts the requested range out of whole blocks.
-    pub fn cut(&self, whole: ReadBuffer) -> Bytes {
+    pub fn cut(&self, whole: &Bytes) -> Bytes {
         let skip = (self.off % BLOCK) as usize;
-        whole.into_bytes().slice(skip..skip + (self.end - self.off) as usize)
+        whole.slice(skip..skip + (self.end - self.off) as usize)
     }
 
     fn bytes(&self) -> usize {
@@ -362,40 +368,76 @@ impl Shared {
     pub fn plan(&self, state: &State, key: &[u8], off: u64, len: u64, wait: Wait) -> Result<Option<Plan>, KvError> {
         let Some(onode) = self.onode(state, key, wait)? else { return Ok(None) };
         let end = off.saturating_add(len).min(onode.size);
-        let times_freed = self.times_freed.load(Ordering::SeqCst);
+        let mark = self.recently_freed.mark();
         if off >= end {
-            return Ok(Some(Plan { off: 0, end: 0, blocks: Vec::new(), times_freed }));
+            return Ok(Some(Plan { off: 0, end: 0, blocks: Vec::new(), mark }));
         }
-        Ok(Some(Plan { off, end, blocks: self.blocks_in(state, &onode, off, end, wait)?, times_freed }))
+        Ok(Some(Plan { off, end, blocks: self.blocks_in(state, &onode, off, end, wait)?, mark }))
     }
 
-    /// Whether other data may have been written to the blocks of a plan. Checksums cannot tell: all pages that end with their
-    /// own crc32c have the same one.
+    /// Whether other data may have been written to the blocks of a plan.
     pub fn may_be_reused(&self, plan: &Plan) -> bool {
-        self.times_freed.load(Ordering::SeqCst) != plan.times_freed
+        self.recently_freed.may_include(plan.mark, contiguous_runs(&plan.blocks).flat_map(gather::places))
     }
 
-    pub fn read_object(
+    pub fn read_object(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
+        let range = || std::iter::once((off, len));
+        let plan = || self.plan_with(coll, oid, range(), &|state, key, wait| self.plan(state, key, off, len, wait));
+        let error = |i: usize, why| self.io_error(coll, oid, (off / BLOCK + i as u64) * BLOCK, why);
+        Ok(self.read_planned(Source::Anywhere, &plan, &error)?.map(|(plan, whole)| plan.cut(&whole)))
+    }
+
+    /// Reads the ranges of an [`os::ScrubRead`] from the disk itself. Returns their blocks, one range after the other.
+    pub fn read_ranges(&self, coll: Coll, oid: &GHObject, ranges: &IntervalSet) -> Result<Planned, ReadError> {
+        let look_up = |state: &State, key: &[u8], wait| {
+            let Some(mut all) = self.plan(state, key, 0, 0, wait)? else { return Ok(None) };
+            for (off, len) in ranges.iter() {
+                assert!(off.is_multiple_of(BLOCK) && all.end.is_multiple_of(BLOCK), "ranges are whole blocks");
+                let Some(part) = self.plan(state, key, off, len, wait)? else { break };
+                all.end += part.end - part.off;
+                all.blocks.extend(part.blocks);
+                // The object ends here.
+                if part.end - part.off < len {
+                    break;
+                }
+            }
+            Ok(Some(all))
+        };
+        let number = |i: usize| os::blocks_touched(ranges, u64::MAX).nth(i).unwrap_or(0);
+        let error = |i: usize, why| self.io_error(coll, oid, number(i) * BLOCK, why);
+        self.read_planned(Source::Disk, &|| self.plan_with(coll, oid, ranges.iter(), &look_up), &error)
+    }
+
+    /// Plans a read of these ranges with `look_up`, which gets the object's key.
+    fn plan_with(
         &self,
         coll: Coll,
         oid: &GHObject,
-        off: u64,
-        len: u64,
-        from: Source,
-    ) -> Result<Option<Bytes>, ReadError> {
-        let look_up = |wait| {
+        ranges: impl Iterator<Item = (u64, u64)>,
+        look_up: &LookUp,
+    ) -> Result<Option<Plan>, ReadError> {
+        let locked = |wait| {
             let state = self.read_state();
-            state.key_in(coll, oid).map_or(Ok(None), |key| self.plan(&state, &key, off, len, wait))
+            state.key_in(coll, oid).map_or(Ok(None), |key| look_up(&state, &key, wait))
         };
-        let plan = || {
-            let mut found = look_up(Wait::No);
-            if matches!(found, Err(KvError::NotInMemory)) {
-                // Transactions would wait while the plan reads metadata.
-                self.prefetch(&[Access::new(coll, oid.clone(), AccessKind::Read { off, len })]);
-                found = look_up(Wait::Yes);
-            }
-            found.map_err(|e| self.io_error(coll, oid, off, e))
-        };
+        let (mut found, mut ranges) = (locked(Wait::No), ranges.peekable());
+        let first = ranges.peek().map_or(0, |(off, _)| *off);
+        if matches!(found, Err(KvError::NotInMemory)) {
+            // Transactions would wait while the plan reads metadata.
+            let accesses = ranges.map(|(off, len)| Access::new(coll, oid.clone(), AccessKind::Read { off, len }));
+            self.prefetch(&accesses.collect::<Vec<_>>());
+            found = locked(Wait::Yes);
+        }
+        found.map_err(|e| self.io_error(coll, oid, first, e))
+    }
+
+    /// Reads and verifies the blocks that `plan` finds. `error` gets the index of a bad one.
+    fn read_planned(
+        &self,
+        from: Source,
+        plan: &dyn Fn() -> Result<Option<Plan>, ReadError>,
+        error: &dyn Fn(usize, String) -> ReadError,
+    ) -> Result<Planned, ReadError> {
         let Some(mut now) = plan()? else { return Ok(None) };
         // What the last read gave, if the plan has not changed since.
         let mut before: Option<Result<Bytes, _>> = None;
@@ -403,11 +445,11 @@ impl Shared {
             let mut buf = ReadBuffer::new(now.bytes());
             // After an error, one run is read after the other, to tell which is bad.
             let read = if matches!(before, Some(Err(_))) { Self::read_blocks } else { Self::gather_blocks };
-            let read = read(self, &now.blocks, from, &mut buf.buf).map(|()| now.cut(buf));
+            let read = read(self, &now.blocks, from, &mut buf.buf).map(|()| buf.into_bytes());
             if !self.may_be_reused(&now)
                 && let Ok(data) = read
             {
-                return Ok(Some(data));
+                return Ok(Some((now, data)));
             }
             // The object may have changed meanwhile, and its old blocks may have been reused. It may even have them again,
             // so only a result that persists is real. The lock is not held while the disk is read: a bad sector can take
@@ -415,10 +457,8 @@ impl Shared {
             let Some(next) = plan()? else { return Ok(None) };
             before = match (read, before) {
                 _ if next.blocks != now.blocks => None,
-                (Ok(data), Some(Ok(earlier))) if data == earlier => return Ok(Some(data)),
-                (Err((i, why)), Some(Err(_))) => {
-                    return Err(self.io_error(coll, oid, (now.off / BLOCK + i as u64) * BLOCK, why));
-                }
+                (Ok(data), Some(Ok(earlier))) if data == earlier => return Ok(Some((now, data))),
+                (Err((i, why)), Some(Err(_))) => return Err(error(i, why)),
                 (read, _) => Some(read),
             };
             now = next;
@@ -458,7 +498,7 @@ impl Shared {
                 }
             }
         }
-        Some(Some(plan.cut(buffer)))
+        Some(Some(plan.cut(&buffer.into_bytes())))
     }
 
     /// As [`Self::read_extent`]; `None` if that would have to wait for the disk, or fails.

@@ -2,20 +2,21 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use denc::ByteStr;
 use os::{
     Access, Coll, CompressionCounts, FasterDevices, ObjectRead, ObjectStat, OmapPage, Payload, PoolSpace, ReadError,
-    ReadThrough, Residency, Statfs,
+    ReadThrough, Residency, ScrubRead, Statfs,
 };
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
+use crate::defragment::Scrubbed;
 use crate::key;
 use crate::kv::{Table, Wait};
 use crate::onode::{BLOCK, Onode};
-use crate::read::Source;
 use crate::state::{Shared, State};
 use crate::store::Store;
 
@@ -32,12 +33,12 @@ impl Reader {
         self.shared.try_read_object(coll, oid, off, len)
     }
 
-    /// As [`ObjectRead::read`], bypassing all caches, to check the disk itself.
+    /// Reads for a deep scrub; `None` if there is no such object.
     ///
     /// # Errors
     /// As [`ObjectRead::read`].
-    pub fn read_from_disk(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
-        self.shared.read_object(coll, oid, off, len, Source::Disk)
+    pub fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
+        self.shared.scrub(read)
     }
 
     /// Reads from the disk what the store would otherwise wait for during these accesses. Transactions go on
@@ -90,6 +91,10 @@ impl ObjectRead for Reader {
         self.shared.packer.counts()
     }
 
+    fn defragmented_bytes(&self) -> u64 {
+        self.shared.defragmented_bytes.load(Ordering::Relaxed)
+    }
+
     fn faster_devices(&self) -> FasterDevices {
         self.shared.devices.layout.faster_devices()
     }
@@ -115,7 +120,7 @@ impl ObjectRead for Reader {
     }
 
     fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
-        self.shared.read_object(coll, oid, off, len, Source::Anywhere)
+        self.shared.read_object(coll, oid, off, len)
     }
 
     fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {

@@ -159,7 +159,7 @@ impl RingReads {
         // SAFETY: the kernel has initialised `len` bytes after the old end, which are within the capacity.
         unsafe { buffer.buf.set_len(start + len) };
         let intact = !self.shared.may_be_reused(&plan) && verify(&plan.blocks, &buffer.buf[start..]).is_ok();
-        Some((request, intact.then(|| plan.cut(buffer))))
+        Some((request, intact.then(|| plan.cut(&buffer.into_bytes()))))
     }
 }
 

@@ -9,6 +9,7 @@ mod attrs;
 mod changes;
 mod chunks;
 mod data;
+mod moves;
 mod packed;
 mod sharing;
 mod slots;
@@ -25,6 +26,7 @@ pub use self::changes::Changes;
 use self::data::PieceIndex;
 use self::slots::SlotId;
 use crate::chunk_map::{PerChunk, owners_key};
+use crate::defragment::Scattered;
 use crate::extent::Extent;
 use crate::key;
 use crate::kv::{KvError, Table, Wait};
@@ -138,17 +140,17 @@ pub enum Effort {
     Least,
 }
 
+/// What a transaction does.
+#[derive(Debug, Clone, Copy)]
+pub enum Task<'a> {
+    /// Operations, and what of their data is compressed.
+    Apply(&'a Transaction, &'a PackedWrites, Effort),
+    Defragment(&'a Scattered),
+}
+
 impl<'a> Stage<'a> {
-    /// Applies all of `txn`; `packed` is what of its data is compressed. `changes` must be empty. On an error the
-    /// state is unchanged.
-    pub fn run(
-        shared: &'a Shared,
-        state: &'a mut State,
-        changes: &'a mut Changes,
-        txn: &'a Transaction,
-        packed: &PackedWrites,
-        effort: Effort,
-    ) -> Result<Staged> {
+    /// Does all of `task`. `changes` must be empty. On an error the state is unchanged.
+    pub fn run(shared: &'a Shared, state: &'a mut State, changes: &'a mut Changes, task: Task<'a>) -> Result<Staged> {
         let mut stage = Self {
             shared,
             state,
@@ -167,11 +169,16 @@ impl<'a> Stage<'a> {
             unpacked: None,
             is_for_osd: false,
             is_small_uncached: false,
-            effort,
+            effort: Effort::Least,
         };
-        let mut ops = txn.ops.iter().enumerate();
-        let applied = ops.try_for_each(|(i, op)| stage.apply(op, packed.get(&i))).and_then(|()| stage.write_rows());
-        if let Err(e) = applied {
+        let done = match task {
+            Task::Apply(txn, packed, effort) => {
+                stage.effort = effort;
+                txn.ops.iter().enumerate().try_for_each(|(i, op)| stage.apply(op, packed.get(&i)))
+            }
+            Task::Defragment(scattered) => stage.move_blocks(scattered),
+        };
+        if let Err(e) = done.and_then(|()| stage.write_rows()) {
             for &run in &stage.changes.overlay.taken {
                 stage.state.alloc.lock().free(run);
             }

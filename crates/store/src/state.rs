@@ -15,6 +15,7 @@ use crate::backlog::Backlog;
 use crate::cache_credit::CacheCredit;
 use crate::compaction::Compaction;
 use crate::device::{Devices, Layout};
+use crate::freed::RecentlyFreed;
 use crate::gather::Gatherers;
 use crate::holes::HolePuncher;
 use crate::key;
@@ -206,8 +207,8 @@ pub struct Shared {
     pub hole_puncher: HolePuncher,
     /// Bytes of free blocks that a snapshot or a copy shares; see [`crate::cow`].
     pub free_in_snapshots: AtomicU64,
-    /// Goes up before blocks that objects have had become free.
-    pub times_freed: AtomicU64,
+    pub recently_freed: RecentlyFreed,
+    pub defragmented_bytes: AtomicU64,
     /// As of the last [`Self::measure_omaps`].
     omap_bytes: AtomicU64,
     /// Counts large writes, for [`Self::choose_cached`].
@@ -237,7 +238,8 @@ impl Shared {
             compaction: Compaction::default(),
             hole_puncher: HolePuncher::default(),
             free_in_snapshots: AtomicU64::new(0),
-            times_freed: AtomicU64::new(0),
+            recently_freed: RecentlyFreed::default(),
+            defragmented_bytes: AtomicU64::new(0),
             omap_bytes: AtomicU64::new(0),
             large_writes: AtomicU32::new(0),
             cache_bytes: AtomicUsize::new(0),

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -15,20 +16,20 @@ use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
 use crate::commit::{Committer, log_bytes};
 use crate::convert::{convert, sync_conversion};
 use crate::data_label;
+use crate::defragment::{MOVES_QUEUED_MAX, Scattered};
 use crate::device::{Access, Devices, Layout};
 use crate::durable;
 use crate::holes::{self, SpareBlocks};
 use crate::kv::{self, KvError, Table};
 use crate::onode::BLOCK;
 use crate::overlay::Layers;
-use crate::pack::PackedWrites;
 use crate::priority;
 use crate::raw::{self, DeviceError, DevicePaths, SharedAllocator};
 use crate::reader::Reader;
 use crate::record::{Meta, Record};
 use crate::recover::{Claimed, check_blocks, find_blocks, open_existing, read_colls, recover_with};
 use crate::scratch;
-use crate::stage::{Changes, Effort, Stage, SubmitError};
+use crate::stage::{Changes, Effort, Stage, SubmitError, Task};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
 use crate::superblock::{self, Superblock, SuperblockError};
 use crate::tree;
@@ -494,7 +495,7 @@ impl Store {
         if (shared.is_checkpoint_urgent() || shared.is_most_space_quarantined()) && !is_stuck() {
             reclaim(is_stuck)?;
         }
-        match self.try_submit(token, txn, &packed, Effort::Full) {
+        match self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Full)) {
             Err(SubmitError::NoSpace { .. }) => {
                 // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
                 let state = shared.read_state();
@@ -504,19 +505,30 @@ impl Store {
                 if may_gain {
                     reclaim(&|| false)?;
                 }
-                self.try_submit(token, txn, &packed, Effort::Least)
+                self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Least))
             }
             other => other,
         }
     }
 
-    fn try_submit(
-        &self,
-        token: u64,
-        txn: &Transaction,
-        packed: &PackedWrites,
-        effort: Effort,
-    ) -> Result<(), SubmitError> {
+    /// Stores blocks together that [`Reader::scrub`] has found scattered, and returns whether it did. It does not if they have
+    /// changed since, or if the disk is short of space or busy with earlier ones. This counts as submitting, and
+    /// [releases](Store::release) all transactions, but no token is reported for it.
+    pub fn defragment(&self, scattered: &Scattered) -> bool {
+        let shared = &self.reader.shared;
+        // Errors are reported to whoever needs the rows, or the store.
+        let is_moved = self.committer.queued_without_token() < MOVES_QUEUED_MAX
+            && shared.has_space_to_move(scattered.blocks.len())
+            && shared.is_unchanged(scattered).unwrap_or(false)
+            && self.try_submit(None, Task::Defragment(scattered)).is_ok();
+        if is_moved {
+            shared.defragmented_bytes.fetch_add(scattered.data.len() as u64, Ordering::Relaxed);
+            self.release();
+        }
+        is_moved
+    }
+
+    fn try_submit(&self, token: Option<u64>, task: Task) -> Result<(), SubmitError> {
         let shared = &self.reader.shared;
         if let Some(why) = shared.failed.get() {
             return Err(SubmitError::Failed(why.clone()));
@@ -524,24 +536,17 @@ impl Store {
         // Taken out, so that nothing of a transaction remains even after a panic.
         let spare = || self.spare_changes.lock().unwrap_or_else(|p| p.into_inner());
         let mut changes = spare().take().unwrap_or_default();
-        let applied = self.apply(token, txn, packed, effort, &mut changes);
+        let applied = self.apply(token, task, &mut changes);
         changes.overlay.clear();
         *spare() = applied.is_ok().then_some(changes);
         applied
     }
 
-    fn apply(
-        &self,
-        token: u64,
-        txn: &Transaction,
-        packed: &PackedWrites,
-        effort: Effort,
-        changes: &mut Changes,
-    ) -> Result<(), SubmitError> {
+    fn apply(&self, token: Option<u64>, task: Task, changes: &mut Changes) -> Result<(), SubmitError> {
         let shared = &self.reader.shared;
         let mut state = shared.write_state();
         let state = &mut *state;
-        let mut staged = Stage::run(shared, state, changes, txn, packed, effort)?;
+        let mut staged = Stage::run(shared, state, changes, task)?;
         let meta = changes.encode(state.next_id);
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {

@@ -201,7 +201,7 @@ impl PgCopy {
         }
         for (off, len) in piece.ranges() {
             let (token, oid) = (env.tokens.next(), piece.transfer.info.soid.clone().into());
-            env.out.push(PgOutput::Read { token, coll: self.coll(), oid, off, len, fresh: false });
+            env.out.push(PgOutput::Read { token, coll: self.coll(), oid, off, len });
             reads.push((token, off));
         }
         if reads.is_empty() {

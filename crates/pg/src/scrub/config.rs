@@ -11,6 +11,7 @@ pub struct ScrubConfig {
     pub max_preemptions: u64,
     pub deep_stride: u64,
     pub deep_keys: usize,
+    pub defragment: bool,
     /// Digests are recorded only for objects that were not written for this number of seconds.
     pub digest_min_age: u64,
     pub large_omap_keys: u64,
@@ -42,6 +43,7 @@ impl ScrubConfig {
             max_preemptions: c.u64("osd_scrub_max_preemptions"),
             deep_stride: c.u64("osd_deep_scrub_stride").max(4096),
             deep_keys: count("osd_deep_scrub_keys").max(1),
+            defragment: c.bool("osd_deep_scrub_defragment"),
             digest_min_age: c.u64("osd_deep_scrub_update_digest_min_age"),
             large_omap_keys: c.u64("osd_deep_scrub_large_omap_object_key_threshold"),
             large_omap_bytes: c.u64("osd_deep_scrub_large_omap_object_value_sum_threshold"),

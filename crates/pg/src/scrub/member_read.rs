@@ -46,18 +46,17 @@ impl MemberRead {
         Some(Self { soid: soid.clone(), size, crcs, left: unrequested.size(), unrequested })
     }
 
-    /// Offset and length of the next read, of about `len_max` bytes at most.
-    pub fn next_range(&mut self, len_max: u64) -> Option<(u64, u64)> {
-        let (off, len) = self.unrequested.iter().next()?;
-        let len = len.min(len_max.min(self.size).next_multiple_of(BLOCK));
-        self.unrequested.erase(off, len);
-        Some((off, len))
+    /// The ranges of the next read. `len_max` is a multiple of the block size.
+    pub fn next_ranges(&mut self, len_max: u64) -> Option<IntervalSet> {
+        let ranges = self.unrequested.first_n(len_max);
+        self.unrequested.erase(0, ranges.range_end()?);
+        Some(ranges)
     }
 
-    /// Adds the data of a range that [`Self::next_range`] has returned.
-    pub fn add(&mut self, off: u64, data: &[u8]) {
-        for (crc, block) in self.crcs[(off / BLOCK) as usize..].iter_mut().zip(data.chunks(BLOCK as usize)) {
-            *crc = crc32c(u32::MAX, block);
+    /// Adds the data of ranges that [`Self::next_ranges`] has returned.
+    pub fn add(&mut self, ranges: &IntervalSet, data: &[u8]) {
+        for (number, block) in os::blocks_touched(ranges, self.size).zip(data.chunks(BLOCK as usize)) {
+            self.crcs[number as usize] = crc32c(u32::MAX, block);
         }
         self.left -= data.len() as u64;
     }
@@ -98,18 +97,19 @@ mod tests {
         store
     }
 
-    /// Reads a member, the last range first, and checks its digest. Also returns how many bytes were read.
+    /// Reads a member, the last ranges first, and checks its digest. Also returns how many bytes were read.
     fn read(store: &MemStore, snap: u64, before: Option<&MemberRead>) -> (MemberRead, u64) {
         let oid = GHObject::from(member(snap));
         let whole = store.read(COLL, &oid, 0, u64::MAX).unwrap().unwrap();
         let mut read = MemberRead::new(store, COLL, &oid.hobj, whole.len() as u64, before).unwrap();
-        let ranges: Vec<_> = std::iter::from_fn(|| read.next_range(10_000)).collect();
-        for (off, len) in ranges.iter().rev() {
+        let reads: Vec<_> = std::iter::from_fn(|| read.next_ranges(3 * BLOCK)).collect();
+        for ranges in reads.iter().rev() {
             assert_eq!(read.digest(), None);
-            read.add(*off, &whole[*off as usize..][..*len as usize]);
+            let data: Vec<_> = ranges.iter().map(|(off, len)| &whole[off as usize..][..len as usize]).collect();
+            read.add(ranges, &data.concat());
         }
         assert_eq!(read.digest(), Some(crc32c(u32::MAX, &whole)));
-        (read, ranges.iter().map(|(_, len)| len).sum())
+        (read, reads.iter().map(IntervalSet::size).sum())
     }
 
     #[test]

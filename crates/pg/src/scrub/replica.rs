@@ -85,7 +85,7 @@ impl Replica {
         if !is_valid || m.scrub_to > pg.info.last_update {
             return;
         }
-        let scan = Scan::new(pg.coll(), &m.start, &m.end, m.deep, pg.info.last_update);
+        let scan = Scan::new(pg, &m.start, &m.end, m.deep);
         self.scrub.request = Some(Box::new(ScanRequest { scan, tid, map_epoch: m.map_epoch }));
     }
 }

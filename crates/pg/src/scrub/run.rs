@@ -269,7 +269,7 @@ impl Run {
         self.tid = *last_tid;
         let last_update = pg.info.last_update;
         self.stage = Stage::Chunk(Box::new(Chunk {
-            scan: Some(Scan::new(pg.coll(), &self.start, &end, self.kind.deep, last_update)),
+            scan: Some(Scan::new(pg, &self.start, &end, self.kind.deep)),
             end,
             started: env.now.mono,
             last_update,

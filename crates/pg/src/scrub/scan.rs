@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use denc::{ByteStr, Encoder};
 use node::{Level, Token};
-use os::{Access, AccessKind, Coll, ReadError};
-use types::{EVersion, GHObject, HObject, ScrubMap, ScrubObject, crc32c};
+use os::{Access, AccessKind, BLOCK, Coll, ReadError, ScrubRead};
+use types::{GHObject, HObject, IntervalSet, ScrubMap, ScrubObject, crc32c};
 
 use super::member_read::MemberRead;
+use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::ops::limits::pairs_bytes;
 use crate::prefetch::Prefetch;
@@ -21,14 +22,18 @@ use crate::prefetch::Prefetch;
 /// The result of a read that the PG requested.
 pub(crate) type ReadResult = Result<Option<Bytes>, ReadError>;
 
-/// Offset and length of each.
-type PendingReads = BTreeMap<Token, (u64, u64)>;
+/// The ranges of each.
+type PendingReads = BTreeMap<Token, IntervalSet>;
 
 /// The number of concurrent reads.
 const READS_MAX: usize = 4;
 /// The smallest read, unless the object is smaller. For reads of this size the store bypasses the page cache, which takes
 /// a quarter of the CPU time.
 const READ_MIN: u64 = 1 << 20;
+/// [`ScrubRead::fragment_max`] for hard disks, where each fragment costs a seek, …
+const FRAGMENT_MAX_HDD: u64 = 128 << 10;
+/// … and for SSDs, which gain less, and wear out.
+const FRAGMENT_MAX_SSD: u64 = 32 << 10;
 /// Objects listed at a time.
 const LIST_MAX: usize = 64;
 /// Objects whose attributes are read in one step.
@@ -40,6 +45,8 @@ const ATTRS_FACTOR: u64 = 10;
 struct Reading {
     soid: HObject,
     off: u64,
+    /// Of the read in progress.
+    len: u64,
     crc: u32,
 }
 
@@ -53,6 +60,8 @@ struct OmapWalk {
 #[derive(Debug)]
 pub(crate) struct Scan {
     coll: Coll,
+    /// The PG has known errors. This may be the last good copy of an object, which is best left where it is.
+    is_damaged: bool,
     pub end: HObject,
     pub deep: bool,
     /// Where listing continues; `None` at the end.
@@ -73,9 +82,10 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub fn new(coll: Coll, start: &HObject, end: &HObject, deep: bool, at: EVersion) -> Self {
+    pub fn new(pg: &PgCopy, start: &HObject, end: &HObject, deep: bool) -> Self {
         Self {
-            coll,
+            coll: pg.coll(),
+            is_damaged: pg.has_scrub_errors(),
             end: end.clone(),
             deep,
             cursor: Some(GHObject::from(start.clone())),
@@ -84,7 +94,7 @@ impl Scan {
             member: None,
             last_member: None,
             omap: VecDeque::new(),
-            map: ScrubMap { valid_through: at, ..ScrubMap::default() },
+            map: ScrubMap { valid_through: pg.info.last_update, ..ScrubMap::default() },
             attrs_bytes: 0,
             failed: false,
             prefetch: Prefetch::default(),
@@ -133,7 +143,7 @@ impl Scan {
             match MemberRead::new(env.store, self.coll, &soid, size, self.last_member.as_ref()) {
                 // Finding the shared blocks was enough work for one step.
                 Some(member) => return self.read_member(env, member, BTreeMap::new()),
-                None => self.read_next(env, Reading { soid, off: 0, crc: u32::MAX }),
+                None => self.read_next(env, Reading { soid, off: 0, len: 0, crc: u32::MAX }),
             }
         }
     }
@@ -200,12 +210,13 @@ impl Scan {
     }
 
     /// Requests the next part of an object's data, or starts with its omap after the last one.
-    fn read_next(&mut self, env: &mut Env, r: Reading) {
+    fn read_next(&mut self, env: &mut Env, mut r: Reading) {
         let Some(size) = self.map.objects.get(&r.soid).map(|o| o.size) else { return };
         if r.off >= size {
             return self.data_done(r.soid, r.crc);
         }
-        let token = self.request(env, &r.soid, r.off, stride(env).min(size - r.off));
+        r.len = stride(env).min(size - r.off);
+        let token = self.request(env, &r.soid, IntervalSet::from_iter([(r.off, r.len)]));
         self.reading.insert(token, r);
     }
 
@@ -217,16 +228,22 @@ impl Scan {
             return;
         }
         while pending.len() < READS_MAX
-            && let Some((off, len)) = member.next_range(stride(env))
+            && let Some(ranges) = member.next_ranges(stride(env))
         {
-            pending.insert(self.request(env, &member.soid, off, len), (off, len));
+            pending.insert(self.request(env, &member.soid, ranges.clone()), ranges);
         }
         self.member = Some((member, pending));
     }
 
-    fn request(&self, env: &mut Env, soid: &HObject, off: u64, len: u64) -> Token {
+    fn request(&self, env: &mut Env, soid: &HObject, ranges: IntervalSet) -> Token {
         let token = env.tokens.next();
-        env.out.push(PgOutput::Read { token, coll: self.coll, oid: soid.clone().into(), off, len, fresh: true });
+        let fragment_max = match env.cfg.is_rotational {
+            _ if self.is_damaged || !env.cfg.scrub.defragment => 0,
+            true => FRAGMENT_MAX_HDD,
+            false => FRAGMENT_MAX_SSD,
+        };
+        let read = ScrubRead { coll: self.coll, oid: soid.clone().into(), ranges, fragment_max };
+        env.out.push(PgOutput::ScrubRead { token, read });
         token
     }
 
@@ -243,9 +260,9 @@ impl Scan {
             return self.prefetch.read_done(token) || self.member_read_done(env, token, result);
         };
         match result {
-            Ok(Some(data)) if !data.is_empty() => {
+            Ok(Some(data)) if data.len() as u64 == r.len => {
                 r.crc = crc32c(r.crc, data);
-                r.off += data.len() as u64;
+                r.off += r.len;
                 self.read_next(env, r);
             }
             // It has been deleted or truncated meanwhile: the chunk will be scrubbed again.
@@ -258,13 +275,13 @@ impl Scan {
     }
 
     fn member_read_done(&mut self, env: &mut Env, token: Token, result: &ReadResult) -> bool {
-        let Some((off, len)) = self.member.as_mut().and_then(|(_, pending)| pending.remove(&token)) else {
+        let Some(ranges) = self.member.as_mut().and_then(|(_, pending)| pending.remove(&token)) else {
             return false;
         };
         let (mut member, pending) = self.member.take().expect("it had the read");
         match result {
-            Ok(Some(data)) if data.len() as u64 == len => {
-                member.add(off, data);
+            Ok(Some(data)) if data.len() as u64 == ranges.size() => {
+                member.add(&ranges, data);
                 self.read_member(env, member, pending);
             }
             // It has been deleted or truncated meanwhile.
@@ -319,9 +336,9 @@ impl Scan {
     }
 }
 
-/// The size of a read.
+/// The size of a read, in whole blocks.
 fn stride(env: &Env) -> u64 {
-    env.cfg.scrub.deep_stride.max(READ_MIN)
+    env.cfg.scrub.deep_stride.max(READ_MIN) / BLOCK * BLOCK
 }
 
 /// An omap's digest covers its header, and then each pair in order.

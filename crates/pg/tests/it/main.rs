@@ -299,6 +299,10 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             return Some(objects.len().to_string());
         }
         ["read"] => return Some(format!("{} KiB", std::mem::take(&mut c.bytes_read) >> 10)),
+        ["scrub_reads"] => {
+            let reads = std::mem::take(&mut c.scrub_reads);
+            return Some(format!("{}, {} may defragment", reads.len(), reads.iter().filter(|may| **may).count()));
+        }
         ["sent"] => return Some(format!("{} bytes", std::mem::take(&mut c.pushed))),
         // The same again clears it.
         ["full", ..] => {

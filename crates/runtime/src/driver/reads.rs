@@ -6,12 +6,17 @@ use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use node::{Input, Node, Token};
-use store::ReadRequest;
+use os::{ReadError, ScrubRead};
+use store::{ReadRequest, Scattered};
 use tokio::io::unix::AsyncFd;
 
 use super::{Driver, Internal};
-use crate::disk::{Completion, Disk};
+use crate::disk::{BulkRead, Completion, Disk};
+
+/// The data, and what of it is to be defragmented.
+type ReadResult = Result<(Option<Bytes>, Vec<Scattered>), ReadError>;
 
 /// Tells when a read without a thread has finished.
 #[derive(Debug)]
@@ -37,30 +42,38 @@ impl ReadsEvent {
 }
 
 impl<N: Node, D: Disk> Driver<N, D> {
-    pub(super) fn read(&mut self, request: ReadRequest, fresh: bool) {
-        if !fresh {
-            if self.disk.start_read(&request) {
-                return;
-            }
-            let ReadRequest { token, coll, oid, off, len } = &request;
-            if let Some(result) = self.disk.try_read_now(*coll, oid, *off, *len) {
-                return self.shell.push(Input::ReadDone { token: Token(*token), result });
-            }
+    pub(super) fn read(&mut self, request: ReadRequest) {
+        if self.disk.start_read(&request) {
+            return;
         }
-        self.read_on_thread(request, fresh);
+        let ReadRequest { token, coll, oid, off, len } = &request;
+        match self.disk.try_read_now(*coll, oid, *off, *len) {
+            Some(result) => self.shell.push(Input::ReadDone { token: Token(*token), result }),
+            None => self.read_on_thread(request),
+        }
     }
 
-    fn read_on_thread(&self, request: ReadRequest, fresh: bool) {
+    fn read_on_thread(&self, ReadRequest { token, coll, oid, off, len }: ReadRequest) {
+        self.spawn_read(Token(token), move |bulk| Ok((bulk.read(coll, &oid, off, len)?, Vec::new())));
+    }
+
+    pub(super) fn scrub_read(&self, token: Token, read: ScrubRead) {
+        self.spawn_read(token, move |bulk| {
+            Ok(bulk.scrub(&read)?.map_or_else(Default::default, |found| (Some(found.data), found.scattered)))
+        });
+    }
+
+    fn spawn_read(&self, token: Token, read: impl FnOnce(&dyn BulkRead) -> ReadResult + Send + 'static) {
         let bulk = self.bulk.clone();
         let events = self.internal_tx.clone();
         tokio::task::spawn_blocking(move || {
-            let ReadRequest { token, coll, oid, off, len } = request;
-            let done = match catch_unwind(AssertUnwindSafe(|| bulk.read(coll, &oid, off, len, fresh))) {
-                Ok(result) => Completion::ReadDone { token: Token(token), result },
+            let (done, scattered) = match catch_unwind(AssertUnwindSafe(|| read(&*bulk))) {
+                Ok(Ok((data, scattered))) => (Completion::ReadDone { token, result: Ok(data) }, scattered),
+                Ok(Err(e)) => (Completion::ReadDone { token, result: Err(e) }, Vec::new()),
                 // Without a report, it would look like a disk that hangs.
-                Err(_) => Completion::Failed { why: "a read panicked".into() },
+                Err(_) => (Completion::Failed { why: "a read panicked".into() }, Vec::new()),
             };
-            let _ = events.send(Internal::ReadDone(done));
+            let _ = events.send(Internal::ReadDone(done, scattered));
         });
     }
 
@@ -72,7 +85,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                     self.shell.push(Input::ReadDone { token: Token(request.token), result: Ok(Some(data)) });
                     self.settle();
                 }
-                None => self.read_on_thread(request, false),
+                None => self.read_on_thread(request),
             }
         }
     }

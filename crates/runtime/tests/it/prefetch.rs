@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use messages::{MOSDOp, MOSDOpReply, Message, OpResult};
 use node::{Dest, Endpoint, Input, Output, Token};
-use os::{Access, Coll, MemStore, ObjectRead, ReadError, ReadThrough, Residency, Transaction};
+use os::{Access, Coll, MemStore, ObjectRead, ReadError, ReadThrough, Residency, ScrubRead, Transaction};
 use runtime::{BulkRead, Disk, completions};
 use types::{EntityName, GHObject, HObject, OsdOp, op};
 
@@ -38,7 +38,11 @@ impl ReadThrough for ColdDisk {
 }
 
 impl BulkRead for ColdDisk {
-    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64, _: bool) -> Result<Option<Bytes>, ReadError> {
+    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<Bytes>, ReadError> {
+        unreachable!()
+    }
+
+    fn scrub(&self, _: &ScrubRead) -> Result<Option<store::Scrubbed>, ReadError> {
         drop(self.2.lock());
         Ok(None)
     }
@@ -114,8 +118,11 @@ fn a_prefetch_does_not_wait_for_reads_of_data() {
         (ColdDisk(MemStore::new(), Barrier::new(1).into(), Arc::default()), completions());
     let data = disk.2.clone();
     let slow_reads = data.lock().unwrap();
-    let read =
-        |n| Output::Read { token: Token(n), coll: Coll::Meta, oid: GHObject::min(), off: 0, len: 1, fresh: true };
+    let read = |n| {
+        let ranges = [(0, 1)].into_iter().collect();
+        let read = ScrubRead { coll: Coll::Meta, oid: GHObject::min(), ranges, fragment_max: 0 };
+        Output::ScrubRead { token: Token(n), read }
+    };
     let server = Start::new(EntityName::osd(0), Endpoint::Public).run_on(
         move || (disk, queue),
         move |report| {

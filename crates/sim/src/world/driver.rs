@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use msgr::{LinkError, ProtocolError, TxQueue};
 use node::{Input, Level, Token};
-use os::{ColdStore, Coll, ObjectRead, Transaction};
+use os::{ColdStore, Coll, ObjectRead, ScrubRead, Transaction};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Step};
+use store::Scattered;
 use types::GHObject;
 
 use super::faults::Loss;
@@ -21,12 +22,15 @@ const CONTINUE_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(crate) struct DiskRead {
     token: Token,
-    coll: Coll,
-    oid: GHObject,
-    off: u64,
-    len: u64,
+    what: ReadKind,
     /// The data at the time of the request, if the read returns that.
-    early: Option<Input>,
+    early: Option<(Input, Vec<Scattered>)>,
+}
+
+#[derive(Debug)]
+enum ReadKind {
+    Range { coll: Coll, oid: GHObject, off: u64, len: u64 },
+    Scrub(ScrubRead),
 }
 
 /// Decides by chance which accesses a store would wait for, whatever it has in memory.
@@ -208,7 +212,10 @@ impl World {
                 self.hosts[host].disk.compact();
                 self.plan_commit(host);
             }
-            Effect::Read { token, coll, oid, off, len, .. } => self.read(host, token, coll, oid, off, len),
+            Effect::Read { token, coll, oid, off, len } => {
+                self.read(host, token, ReadKind::Range { coll, oid, off, len })
+            }
+            Effect::ScrubRead { token, read } => self.read(host, token, ReadKind::Scrub(read)),
             Effect::Prefetch { id, accesses } => {
                 self.hosts[host].disk.prefetch(&accesses);
                 self.schedule_prefetched(host, id);
@@ -305,9 +312,9 @@ impl World {
         }
     }
 
-    fn read(&mut self, host: HostId, token: Token, coll: Coll, oid: GHObject, off: u64, len: u64) {
+    fn read(&mut self, host: HostId, token: Token, what: ReadKind) {
         let delay = self.between_us(self.fault_rates.disk_us);
-        let mut read = Box::new(DiskRead { token, coll, oid, off, len, early: None });
+        let mut read = Box::new(DiskRead { token, what, early: None });
         // A read returns at least what was submitted before it, and possibly newer data.
         if self.rng.percent(50) {
             read.early = Some(self.read_now(host, &read));
@@ -316,9 +323,17 @@ impl World {
         self.schedule(delay, Event::ReadDone { host, incarnation, read });
     }
 
-    fn read_now(&self, host: HostId, read: &DiskRead) -> Input {
-        let result = self.hosts[host].disk.reader().read(read.coll, &read.oid, read.off, read.len);
-        Input::ReadDone { token: read.token, result }
+    fn read_now(&self, host: HostId, read: &DiskRead) -> (Input, Vec<Scattered>) {
+        let (disk, mut scattered) = (&self.hosts[host].disk, Vec::new());
+        let result = match &read.what {
+            ReadKind::Range { coll, oid, off, len } => disk.reader().read(*coll, oid, *off, *len),
+            ReadKind::Scrub(read) => disk.scrub(read).map(|found| {
+                let found = found?;
+                scattered = found.scattered;
+                Some(found.data)
+            }),
+        };
+        (Input::ReadDone { token: read.token, result }, scattered)
     }
 
     fn schedule_prefetched(&mut self, host: HostId, id: PrefetchId) {
@@ -337,7 +352,12 @@ impl World {
 
     pub(super) fn read_done(&mut self, host: HostId, incarnation: u32, mut read: DiskRead) {
         if self.is_running(host, incarnation) {
-            let input = read.early.take().unwrap_or_else(|| self.read_now(host, &read));
+            let (input, scattered) = read.early.take().unwrap_or_else(|| self.read_now(host, &read));
+            for blocks in &scattered {
+                if self.hosts[host].disk.defragment(blocks) {
+                    self.plan_commit(host);
+                }
+            }
             self.step(host, incarnation, input);
         }
     }

@@ -6,6 +6,7 @@ mod backfill;
 mod compression;
 mod copies;
 mod damage;
+mod defragment;
 mod explained;
 mod full;
 mod injected_bugs;

@@ -7,7 +7,7 @@ use os::{Algorithm, Coll, Compression, CompressionMode, ObjectRead, Payload, Poo
 use store::sim::SimDisk;
 use store::{Store, fsck_devices};
 
-use crate::gen_txn::{Rng, first_txn, object, open, pg, superblock};
+use crate::gen_txn::{Rng, first_txn, from_disk, object, open, pg, superblock};
 
 const BLOCK: u64 = 4096;
 const MIB: u64 = 1 << 20;
@@ -457,7 +457,7 @@ fn a_scrub_reads_the_disk_even_if_the_extent_was_decompressed_just_before() {
     assert!(read().unwrap() == data.slice(100..200));
     disk.block.flip_bits(BLOCK + 7, 1);
     assert!(read().unwrap() == data.slice(100..200));
-    assert!(store.reader().read_from_disk(pg(0), &object(0), 100, 100).is_err());
+    assert!(from_disk(&store.reader(), pg(0), &object(0), 100, 100).is_err());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use sorted::SortedMap;
 use store::{Geometry, OpenError, Options, ReadRequest, RingReads, Store, StoreEvent, SuperblockError, fsck};
 use types::{GHObject, HObject, Uuid, op_flag};
 
-use crate::gen_txn::{Rng, apply_both, contents, first_txn, options, txn};
+use crate::gen_txn::{Rng, apply_both, contents, first_txn, from_disk, options, txn};
 
 /// A folder that goes away with the test.
 pub struct Dir(pub PathBuf);
@@ -133,7 +133,7 @@ fn large_and_small_data_is_the_same_from_memory_and_from_the_disk() {
                 let end = (off + len).min(size);
                 let want = data(n, salt).slice(off.min(end) as usize..end as usize);
                 let read = reader.read(Coll::Meta, &oid, off, len).unwrap().unwrap();
-                let fresh = reader.read_from_disk(Coll::Meta, &oid, off, len).unwrap().unwrap();
+                let fresh = from_disk(&reader, Coll::Meta, &oid, off, len).unwrap().unwrap();
                 assert!(read == want && fresh == want, "object {n}, {len} bytes from {off}");
             }
         }
@@ -162,7 +162,7 @@ fn small_writes_that_bypass_the_page_cache_replace_what_it_has() {
             let found = store.read(coll, &oid, at as u64, 4096).unwrap().unwrap();
             assert!(found == image[at..at + 4096], "round {round}, write {token}");
         }
-        assert!(store.reader().read_from_disk(coll, &oid, 0, u64::MAX).unwrap().unwrap() == image);
+        assert!(from_disk(&store.reader(), coll, &oid, 0, u64::MAX).unwrap().unwrap() == image);
         if round % 2 == 1 {
             store.close().unwrap();
         }

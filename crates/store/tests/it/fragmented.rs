@@ -4,7 +4,7 @@ use os::{Algorithm, Compression, CompressionMode, ObjectRead, ReadError, Transac
 use store::sim::SimDisk;
 use store::{BlockDevice, Store};
 
-use crate::gen_txn::{Place, Rng, findings, first_txn, object, open, pg};
+use crate::gen_txn::{Place, Rng, findings, first_txn, from_disk, object, open, pg};
 
 const BLOCK: usize = 4096;
 const SIZE: usize = 4 << 20;
@@ -54,13 +54,13 @@ fn reads_and_fsck_do_not_wait_for_the_disk_once_for_each_run() {
         let ranges = [(0, SIZE), (5000, 2 << 20), (1 << 20, 256 << 10)];
         for (off, len) in ranges {
             check(off, len, &|off, len| reader.read(pg(0), &object(0), off, len));
-            check(off, len, &|off, len| reader.read_from_disk(pg(0), &object(0), off, len));
+            check(off, len, &|off, len| from_disk(&reader, pg(0), &object(0), off, len));
         }
         disk.block.read_singly();
         for (off, len) in ranges {
             check(off, len, &|off, len| reader.read(pg(0), &object(0), off, len));
         }
-        assert!(reader.read_from_disk(pg(0), &object(0), 0, SIZE as u64).unwrap().unwrap() == content);
+        assert!(from_disk(&reader, pg(0), &object(0), 0, SIZE as u64).unwrap().unwrap() == content);
         let (found, waits) = cold(&disk, || findings(&disk));
         assert!(found.is_empty() && waits <= 80, "{place:?}: {waits}, {found:?}");
     }
@@ -87,7 +87,7 @@ fn data_that_is_not_in_its_place_yet_is_read_from_memory() {
     (0..20).for_each(|n| write(&store, &mut content, n * 50 * BLOCK, vec![n as u8; BLOCK]));
     disk.block.empty_page_cache();
     assert!(store.read(pg(0), &object(0), 0, SIZE as u64).unwrap().unwrap() == content);
-    assert!(store.reader().read_from_disk(pg(0), &object(0), 0, SIZE as u64).unwrap().unwrap() == content);
+    assert!(from_disk(&store.reader(), pg(0), &object(0), 0, SIZE as u64).unwrap().unwrap() == content);
 }
 
 #[test]

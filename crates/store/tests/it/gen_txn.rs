@@ -4,9 +4,12 @@ use std::hash::{DefaultHasher, Hasher};
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::{Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, Splice, Transaction, TxOp};
+use os::{
+    Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, ReadError, ScrubRead, Splice, Transaction,
+    TxOp,
+};
 use store::sim::SimDisk;
-use store::{Geometry, Options, Role, Store, Superblock};
+use store::{Geometry, Options, Reader, Role, Store, Superblock};
 use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid, op_flag};
 
 /// SplitMix64: small, seeded, the same everywhere.
@@ -100,6 +103,18 @@ pub fn open_with(disk: &SimDisk, options: Options) -> Result<Store, store::OpenE
 
 fn parts(disk: &SimDisk) -> Result<(store::Devices, Superblock), store::OpenError> {
     if disk.is_raw() { disk.raw_devices() } else { Ok((disk.devices(), superblock())) }
+}
+
+/// A read of a deep scrub that defragments nothing.
+pub fn scrub_read(coll: Coll, oid: &GHObject, off: u64, len: u64) -> ScrubRead {
+    ScrubRead { coll, oid: oid.clone(), ranges: [(off, len)].into_iter().collect(), fragment_max: 0 }
+}
+
+/// Any range of an object, as a deep scrub finds it.
+pub fn from_disk(reader: &Reader, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
+    let skipped = off % os::BLOCK;
+    let found = reader.scrub(&scrub_read(coll, oid, off - skipped, len.saturating_add(skipped)))?;
+    Ok(found.map(|found| found.data.slice(found.data.len().min(skipped as usize)..)))
 }
 
 /// What fsck finds.
@@ -269,12 +284,12 @@ pub fn txn(rng: &mut Rng) -> Transaction {
 }
 
 /// Everything that can be read, as text that differs where the stores do.
-pub fn contents(s: &dyn ObjectRead) -> Result<Vec<String>, os::ReadError> {
+pub fn contents(s: &dyn ObjectRead) -> Result<Vec<String>, ReadError> {
     contents_of(s, &s.collections())
 }
 
 /// The same, of these collections.
-pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, os::ReadError> {
+pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, ReadError> {
     let mut out = Vec::new();
     for coll in colls.iter().copied() {
         out.push(format!("{coll}"));

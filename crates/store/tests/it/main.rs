@@ -6,6 +6,7 @@ mod attributes;
 mod compression;
 mod crash;
 mod damage;
+mod defragment;
 mod files;
 mod fragmented;
 mod full;

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Barrier, Mutex};
 
 use bytes::Bytes;
-use os::{Algorithm, Compression, CompressionMode, ObjectRead, Transaction, TxOp};
+use os::{Algorithm, Compression, CompressionMode, ObjectRead, ScrubRead, Transaction, TxOp};
 use store::sim::SimDisk;
 use store::{BlockDevice, Store};
+use types::GHObject;
 
-use crate::gen_txn::{Rng, first_txn, object, options, pg, superblock};
+use crate::gen_txn::{Rng, first_txn, from_disk, object, options, pg, scrub_read, superblock};
 
 /// 64 KiB, each page of which begins with a record and its checksum.
 fn pages(seed: u64) -> Bytes {
@@ -42,6 +43,7 @@ struct Pausing {
     below: Arc<dyn BlockDevice>,
     pause: Mutex<Option<Arc<Barrier>>>,
     single_reads: AtomicU64,
+    gathered_reads: AtomicU64,
 }
 
 impl Pausing {
@@ -62,6 +64,7 @@ impl BlockDevice for Pausing {
     }
 
     fn read_together(&self, runs: &[(u64, u64)], depth: usize) -> io::Result<Option<Bytes>> {
+        self.gathered_reads.fetch_add(1, Ordering::Relaxed);
         self.with_pause(|| self.below.read_together(runs, depth))
     }
 
@@ -85,7 +88,12 @@ impl BlockDevice for Pausing {
 /// Its file system is so small that freed blocks are used again at once.
 fn new_store() -> (Arc<Pausing>, Store) {
     let mut devices = SimDisk::within(24 << 20).0.devices();
-    let block = Arc::new(Pausing { below: devices.block, pause: Mutex::default(), single_reads: 0.into() });
+    let block = Arc::new(Pausing {
+        below: devices.block,
+        pause: Mutex::default(),
+        single_reads: 0.into(),
+        gathered_reads: 0.into(),
+    });
     devices.block = block.clone();
     let store = Store::open_devices(devices, options(), "sim", &superblock()).unwrap();
     store.submit(0, &first_txn()).unwrap();
@@ -131,21 +139,53 @@ fn a_slow_read_does_not_return_the_data_of_the_object_that_got_its_blocks() {
 }
 
 #[test]
-fn scattered_blocks_are_read_together_again_if_others_were_freed_meanwhile() {
-    let ((block, store), barrier) = (new_store(), Arc::new(Barrier::new(2)));
-    write(&store, 0, 1);
-    write(&store, 1, 2);
-    let data = pages(1).slice(..4096);
-    change(&store, TxOp::Write { coll: pg(0), oid: object(0), off: 8192, data, fadvise: 0 });
-    *block.pause.lock().unwrap() = Some(barrier.clone());
-    block.single_reads.store(0, Ordering::Relaxed);
-    let reader = store.reader();
-    std::thread::scope(|scope| {
-        let read = scope.spawn(move || reader.read_from_disk(pg(0), &object(0), 0, u64::MAX));
-        barrier.wait();
-        change(&store, TxOp::Remove { coll: pg(0), oid: object(1) });
-        (0..3).for_each(|_| _ = barrier.wait());
-        assert!(read.join().unwrap().unwrap().unwrap() == pages(1));
-    });
-    assert_eq!(block.single_reads.load(Ordering::Relaxed), 0);
+fn a_slow_read_is_repeated_only_if_its_own_blocks_were_freed_and_then_gathers_them_again() {
+    for (changed, reads) in [(1, 1), (0, 2)] {
+        let ((block, store), barrier) = (new_store(), Arc::new(Barrier::new(2)));
+        let rewrite =
+            |n, off| TxOp::Write { coll: pg(0), oid: object(n), off, data: pages(1).slice(..4096), fadvise: 0 };
+        write(&store, 0, 1);
+        write(&store, 1, 2);
+        change(&store, rewrite(0, 8192));
+        *block.pause.lock().unwrap() = Some(barrier.clone());
+        let counts = || [&block.single_reads, &block.gathered_reads].map(|count| count.swap(0, Ordering::Relaxed));
+        counts();
+        let reader = store.reader();
+        std::thread::scope(|scope| {
+            let read = scope.spawn(move || from_disk(&reader, pg(0), &object(0), 0, u64::MAX));
+            barrier.wait();
+            change(&store, rewrite(changed, 0));
+            (0..3).for_each(|_| _ = barrier.wait());
+            assert!(read.join().unwrap().unwrap().unwrap() == pages(1));
+        });
+        assert_eq!(counts(), [0, reads]);
+    }
+}
+
+#[test]
+fn a_late_move_does_not_bring_old_data_back_to_an_object_that_has_its_blocks_again() {
+    let (_, store) = new_store();
+    let page = |n: u64, seed| TxOp::Write {
+        coll: pg(0),
+        oid: object(0),
+        off: n * 4096,
+        data: pages(seed).slice(..4096),
+        fadvise: 0,
+    };
+    let fill = |seed| {
+        for n in 0..8 {
+            change(&store, page(n, seed));
+            (1..3).for_each(|other| write(&store, 10 * n + other, seed));
+        }
+    };
+    let read = ScrubRead { fragment_max: 4096, ..scrub_read(pg(0), &object(0), 0, u64::MAX) };
+    let scattered = || store.reader().scrub(&read).unwrap().unwrap().scattered.remove(0);
+    fill(1);
+    let old = scattered();
+    for oid in store.list(pg(0), &GHObject::min(), 100).unwrap().0 {
+        change(&store, TxOp::Remove { coll: pg(0), oid });
+    }
+    fill(2);
+    assert!(!store.defragment(&old) && store.defragment(&scattered()));
+    assert!(first_page(&store, 0) == pages(2)[..4096]);
 }

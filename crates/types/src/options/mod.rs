@@ -1,7 +1,7 @@
 //! Ceph's options: their names, types and defaults, and the values in effect.
 //!
 //! The table is data (`data/options.tsv`): names, types and defaults of release 16.2.15, so that any option that an
-//! operator knows is accepted and checked. A few defaults are ours:
+//! operator knows is accepted and checked. `osd_deep_scrub_defragment` is ours, and so are a few defaults:
 //! - `osd_scrub_auto_repair` is on, for any number of objects (`osd_scrub_auto_repair_num_errors`).
 //! - `osd_client_message_size_cap` (64M) and `osd_client_message_cap` (4096) suit an OSD that also holds, as a replica,
 //!   what the other primaries have admitted.

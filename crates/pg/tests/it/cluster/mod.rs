@@ -41,6 +41,11 @@ pub fn child() -> SpgId {
     PgId::new(POOL, 1).into()
 }
 
+enum Read {
+    Range(Coll, GHObject, u64, u64),
+    Scrub(os::ScrubRead),
+}
+
 pub struct Host {
     pub live: MemStore,
     pub durable: MemStore,
@@ -64,10 +69,10 @@ pub struct Host {
     pub slow_disk: bool,
     /// New maps do not arrive.
     pub deaf: bool,
-    reads: VecDeque<(Token, Coll, GHObject, u64, u64)>,
+    reads: VecDeque<(Token, Read)>,
     /// Reads at this offset hang.
     pub hang_at: Option<u64>,
-    hanging: Vec<(Token, Coll, GHObject, u64, u64)>,
+    hanging: Vec<(Token, Read)>,
     recoveries: u32,
     /// How many slots for objects the PG holds.
     pub slots: i64,
@@ -130,6 +135,8 @@ pub struct Cluster {
     pub spliced: usize,
     /// Bytes of data that PGs have had read.
     pub bytes_read: u64,
+    /// For each read of a deep scrub, whether it may defragment.
+    pub scrub_reads: Vec<bool>,
     /// An OSD that names none of its abilities, like older versions.
     pub older: Option<OsdId>,
     /// What the primary has last said about a merge.
@@ -207,6 +214,7 @@ impl Cluster {
             most_clones_described: 0,
             spliced: 0,
             bytes_read: 0,
+            scrub_reads: Vec::new(),
             older: None,
             ready_to_merge: None,
             sources_are_down: false,
@@ -414,7 +422,13 @@ impl Cluster {
                     host.live.apply(&txn).unwrap_or_else(|e| panic!("osd.{osd} {e}: {txn:?}"));
                     host.unsynced.push_back((token, txn));
                 }
-                PgOutput::Read { token, coll, oid, off, len, .. } => host.reads.push_back((token, coll, oid, off, len)),
+                PgOutput::Read { token, coll, oid, off, len } => {
+                    host.reads.push_back((token, Read::Range(coll, oid, off, len)));
+                }
+                PgOutput::ScrubRead { token, read } => {
+                    self.scrub_reads.push(read.fragment_max > 0);
+                    host.reads.push_back((token, Read::Scrub(read)));
+                }
                 PgOutput::RecoveryDone { slots } => host.slots -= i64::from(slots),
                 PgOutput::Prefetch { token, accesses } => host.prefetches.push_back((token, accesses)),
                 PgOutput::Fetch { token, source } => {
@@ -638,13 +652,17 @@ impl Cluster {
         let mut any = false;
         for osd in self.hosts.keys().copied().collect::<Vec<_>>() {
             let host = self.hosts.get_mut(&osd).expect("a host");
-            let Some(read) = host.reads.pop_front() else { continue };
-            if host.hang_at == Some(read.3) {
-                host.hanging.push(read);
+            let Some((token, read)) = host.reads.pop_front() else { continue };
+            let (off, len, result) = match &read {
+                Read::Range(coll, oid, off, len) => (*off, *len, host.live.read(*coll, oid, *off, *len)),
+                Read::Scrub(read) => {
+                    (read.ranges.range_start().unwrap(), read.ranges.size(), read.read_from(&host.live))
+                }
+            };
+            if host.hang_at == Some(off) {
+                host.hanging.push((token, read));
                 continue;
             }
-            let (token, coll, oid, off, len) = read;
-            let result = host.live.read(coll, &oid, off, len);
             self.bytes_read += len;
             self.with_pg(osd, |pg, env| pg.read_done(env, token, result));
             any = true;
