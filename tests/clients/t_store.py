@@ -261,6 +261,34 @@ def an_osd_that_missed_scattered_writes_after_snapshots_keeps_their_data_shared(
 
 
 @test
+def a_deep_scrub_defragments_each_copy_once_and_a_kill_afterwards_loses_nothing(t: Cluster) -> None:
+    import rados
+    mib = 1 << 20
+    with Lab(t.binary) as c:
+        c.pool('p', pgs=1)
+        data = {'o%d' % n: os.urandom(mib) for n in range(8)}
+        with rados.Rados(conffile=c.conf) as cluster, cluster.open_ioctx('p') as io:
+            for at in range(0, mib, 4096):
+                writes = [io.aio_write(name, whole[at:at + 4096], at) for name, whole in data.items()]
+                for write in writes:
+                    write.wait_for_complete()
+
+        def moved_by_now() -> list[int]:
+            stamp = lambda: c.json('pg', 'ls-by-pool', 'p')['pg_stats'][0]['last_deep_scrub_stamp']
+            old = stamp()
+            c.ceph('osd', 'pool', 'deep-scrub', 'p')
+            c.wait('the deep scrub', lambda: stamp() != old)
+            return [c.json('tell', osd, 'perf', 'dump')['bluestore']['defragmented_bytes'] for osd in c.osds()]
+
+        assert moved_by_now() == moved_by_now() == [8 * mib] * 3
+        c.kill_all()
+        c.up()
+        c.wait_clean()
+        assert moved_by_now() == [0] * 3 and c.pg_state(c.where('p', 'o0')[0]) == 'active+clean'
+        assert all(c.get('p', name) == whole for name, whole in data.items())
+
+
+@test
 def the_file_system_gets_back_the_space_of_deleted_objects(t: Cluster) -> None:
     mib = 1 << 20
     with Lab(t.binary) as c:
