@@ -8,22 +8,21 @@
 //! ```
 //!
 //! Invariants:
-//! - A block moves only if the object still has the very block that was read, and keeps its checksum.
-//! - Only plain blocks with a single owner move, so objects share exactly as much as before.
+//! - A block moves only if it has been in use ever since it was read, and it keeps its checksum.
+//! - It moves for all its owners at once, so objects share exactly as much as before.
+
+mod family;
 
 use bytes::Bytes;
-use os::{Access, AccessKind, Coll, ReadError, ScrubRead, Statfs};
-use sorted::SortedMap;
-use types::{GHObject, IntervalSet};
+use os::{Coll, ReadError, ScrubRead, Statfs};
+use types::GHObject;
 
 use crate::alloc::{Phys, Run};
 use crate::buffers::ReadBuffer;
 use crate::freed::FreedMark;
-use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, Block};
-use crate::owners::{Owners, group_key, place};
-use crate::read::{Plan, decode_row};
-use crate::state::{Shared, State};
+use crate::reader::Reader;
+use crate::state::Shared;
 
 /// How many blocks one transaction moves at most.
 const BLOCKS_MAX: usize = 256;
@@ -51,7 +50,8 @@ pub struct Scrubbed {
 #[derive(Debug)]
 pub struct Scattered {
     pub(crate) coll: Coll,
-    pub(crate) oid: GHObject,
+    /// The object, and the others that may have them.
+    pub(crate) family: Vec<GHObject>,
     /// In the order of their numbers.
     pub(crate) blocks: Vec<Placed>,
     pub(crate) data: Bytes,
@@ -70,6 +70,13 @@ pub struct Placed {
     pub crc: u32,
 }
 
+impl Placed {
+    /// As its chunk has it.
+    pub fn to_block(self) -> Block {
+        Block::Plain { phys: self.phys, crc: self.crc }
+    }
+}
+
 impl Scattered {
     /// Whether moving the blocks to these places gains enough.
     pub(crate) fn is_improved_by(&self, runs: &[Run]) -> bool {
@@ -77,97 +84,69 @@ impl Scattered {
     }
 }
 
-impl Shared {
-    /// See [`crate::Reader::scrub`].
+impl Reader {
+    /// Reads for a deep scrub; `None` if there is no such object.
+    ///
+    /// # Errors
+    /// As [`os::ObjectRead::read`].
     pub fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
-        let Some((plan, whole)) = self.read_ranges(read.coll, &read.oid, &read.ranges)? else { return Ok(None) };
+        let Some((plan, whole)) = self.shared.read_ranges(read.coll, &read.oid, &read.ranges)? else { return Ok(None) };
         let numbers = os::blocks_touched(&read.ranges, u64::MAX);
         let blocks = numbers.zip(&plan.blocks).zip(whole.chunks(BLOCK as usize));
-        let plain: Vec<(Placed, &[u8])> = blocks
+        let (plain, data): (Vec<Placed>, Vec<&[u8]>) = blocks
             .filter_map(|((number, block), data)| match *block {
                 Block::Plain { phys, crc } => Some((Placed { number, phys, crc }, data)),
                 _ => None,
             })
-            .collect();
-        let parts = plain.chunks(BLOCKS_MAX).filter_map(|part| self.scattered(read, &plan, part));
-        let scattered = parts.take(MOVES_QUEUED_MAX).collect();
-        Ok(Some(Scrubbed { data: plan.cut(&whole), scattered }))
+            .unzip();
+        let parts = plain.chunks(BLOCKS_MAX).zip(data.chunks(BLOCKS_MAX));
+        let scattered = parts.filter_map(|(blocks, data)| self.scattered(read, plan.mark, blocks, data));
+        Ok(Some(Scrubbed { data: plan.cut(&whole), scattered: scattered.take(MOVES_QUEUED_MAX).collect() }))
     }
 
-    fn scattered(&self, read: &ScrubRead, plan: &Plan, blocks: &[(Placed, &[u8])]) -> Option<Scattered> {
-        let fragments_if_many = |blocks: &[(Placed, &[u8])]| {
-            let count = fragments(blocks.iter().map(|(block, _)| (block.phys, 1)).collect());
+    /// Those of the blocks that can move, if that is worth it.
+    fn scattered(&self, read: &ScrubRead, mark: FreedMark, blocks: &[Placed], data: &[&[u8]]) -> Option<Scattered> {
+        let (shared, device) = (&self.shared, &self.shared.devices.block);
+        let fragments_if_many = |blocks: &[Placed]| {
+            let count = fragments(blocks.iter().map(|block| (block.phys, 1)).collect());
             let are_small = blocks.len() as u64 * BLOCK <= count.saturating_mul(read.fragment_max);
             (count >= FRAGMENTS_MIN && are_small).then_some(count)
         };
-        fragments_if_many(blocks).filter(|_| self.has_space_to_move(blocks.len()))?;
-        // Transactions would wait while the owners are read from the disk.
-        let ranges: IntervalSet = blocks.iter().map(|(block, _)| (block.number * BLOCK, BLOCK)).collect();
-        let write =
-            |(off, len)| Access::new(read.coll, read.oid.clone(), AccessKind::Write { off, len, after_clone: false });
-        self.prefetch(&ranges.iter().map(write).collect::<Vec<_>>());
-        let shared = shared_blocks(&self.read_state(), blocks.iter().map(|(block, _)| block.phys)).ok()?;
-        // A snapshot of the file system is an owner, too.
-        let is_own = |phys: Phys| !shared.contains(&phys) && !self.devices.block.is_shared(phys * BLOCK);
-        let own: Vec<_> = blocks.iter().filter(|(block, _)| is_own(block.phys)).copied().collect();
-        let fragments = fragments_if_many(&own)?;
+        fragments_if_many(blocks).filter(|_| shared.has_space_to_move(blocks.len()))?;
+        let family = self.family(read.coll, &read.oid, blocks);
+        let are_owned = shared.are_owned_by(&shared.read_state(), read.coll, &family, blocks).ok()?;
+        // A snapshot of the file system would keep the old place.
+        let can_move = |i: &usize| are_owned[*i] && !device.is_shared(blocks[*i].phys * BLOCK);
+        let (blocks, data): (Vec<_>, Vec<_>) = (0..blocks.len()).filter(can_move).map(|i| (blocks[i], data[i])).unzip();
+        let fragments = fragments_if_many(&blocks)?;
         // Aligned, for direct I/O.
-        let mut data = ReadBuffer::new(own.len() * BLOCK as usize);
-        own.iter().for_each(|(_, bytes)| data.buf.extend_from_slice(bytes));
-        let cached = own.iter().filter(|(b, _)| self.devices.block.in_page_cache(b.phys * BLOCK, BLOCK as usize));
-        Some(Scattered {
-            coll: read.coll,
-            oid: read.oid.clone(),
-            is_cached: cached.count() * 4 >= own.len(),
-            blocks: own.into_iter().map(|(block, _)| block).collect(),
-            data: data.into_bytes(),
-            fragments,
-            mark: plan.mark,
-        })
+        let mut copy = ReadBuffer::new(blocks.len() * BLOCK as usize);
+        data.iter().for_each(|bytes| copy.buf.extend_from_slice(bytes));
+        let cached = blocks.iter().filter(|block| device.in_page_cache(block.phys * BLOCK, BLOCK as usize)).count();
+        let is_cached = cached * 4 >= blocks.len();
+        Some(Scattered { coll: read.coll, family, blocks, data: copy.into_bytes(), is_cached, fragments, mark })
+    }
+}
+
+impl Shared {
+    /// Whether the blocks can move now.
+    pub fn may_move(&self, Scattered { coll, family, blocks, mark, .. }: &Scattered) -> bool {
+        if !self.has_space_to_move(blocks.len()) {
+            return false;
+        }
+        let state = self.read_state();
+        // An object may have a freed block again, with other data that has the same checksum.
+        !self.recently_freed.may_include(*mark, blocks.iter().map(|block| (block.phys, 1)))
+            && self.are_owned_by(&state, *coll, family, blocks).is_ok_and(|are| !are.contains(&false))
     }
 
     /// The old places stay in use until the next checkpoint. Clients' writes should never have to wait for that.
-    pub fn has_space_to_move(&self, blocks: usize) -> bool {
+    fn has_space_to_move(&self, blocks: usize) -> bool {
         let Statfs { available, total, .. } = self.statfs();
         let state = self.read_state();
         available >= total / AVAILABLE_ONE_IN
             && state.pending_free + blocks as u64 <= self.spare_blocks_for_optional(&state) / 2
     }
-
-    /// Whether the object still has these blocks with this data, and is their only owner.
-    pub fn is_unchanged(&self, scattered: &Scattered) -> Result<bool, KvError> {
-        let state = self.read_state();
-        // Otherwise the object may have them again, with other data that has the same checksums.
-        if self.recently_freed.may_include(scattered.mark, scattered.blocks.iter().map(|block| (block.phys, 1))) {
-            return Ok(false);
-        }
-        let Some(key) = state.key_in(scattered.coll, &scattered.oid) else { return Ok(false) };
-        let Some(onode) = self.onode(&state, &key, Wait::Yes)? else { return Ok(false) };
-        let mut chunk = None;
-        for &Placed { number, phys, crc } in &scattered.blocks {
-            if self.block_of(&state, &onode, &mut chunk, number, Wait::Yes)? != (Block::Plain { phys, crc }) {
-                return Ok(false);
-            }
-        }
-        Ok(shared_blocks(&state, scattered.blocks.iter().map(|block| block.phys))?.is_empty())
-    }
-}
-
-/// Those of the blocks that have more than one owner.
-fn shared_blocks(state: &State, blocks: impl Iterator<Item = Phys>) -> Result<Vec<Phys>, KvError> {
-    let (mut groups, mut shared) = (SortedMap::new(), Vec::new());
-    for phys in blocks.filter(|_| state.may_share_blocks) {
-        let (group, bit) = place(phys);
-        if !groups.contains_key(&group) {
-            let row = state.layers.get(Table::Shared, &group_key(group))?;
-            let owners: Option<Owners> = row.map(|row| decode_row(Table::Shared, row)).transpose()?;
-            groups.insert(group, owners.map_or(0, |owners| owners.blocks()));
-        }
-        if groups.get(&group).is_some_and(|blocks| blocks & bit != 0) {
-            shared.push(phys);
-        }
-    }
-    Ok(shared)
 }
 
 /// How many fragments these runs make. One that closely follows another takes a request but no seek, and counts a quarter.

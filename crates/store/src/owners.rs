@@ -73,6 +73,19 @@ impl Owners {
         self.0.values().fold(0, |all, set| all | set)
     }
 
+    /// How many owners one block has besides the first.
+    pub fn further_of(&self, block: u128) -> u32 {
+        self.0.iter().find(|(_, set)| **set & block != 0).map_or(0, |(further, _)| *further)
+    }
+
+    /// Sets that number.
+    pub fn set_further(&mut self, block: u128, further: u32) {
+        self.take(block);
+        if further > 0 {
+            self.put(further, block);
+        }
+    }
+
     /// The number of further owners of all blocks together.
     pub fn further(&self) -> u64 {
         self.0.iter().map(|(further, set)| u64::from(*further) * u64::from(set.count_ones())).sum()

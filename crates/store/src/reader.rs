@@ -8,12 +8,11 @@ use bytes::Bytes;
 use denc::ByteStr;
 use os::{
     Access, Coll, CompressionCounts, FasterDevices, ObjectRead, ObjectStat, OmapPage, Payload, PoolSpace, ReadError,
-    ReadThrough, Residency, ScrubRead, Statfs,
+    ReadThrough, Residency, Statfs,
 };
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet, PoolId};
 
-use crate::defragment::Scrubbed;
 use crate::key;
 use crate::kv::{Table, Wait};
 use crate::onode::{BLOCK, Onode};
@@ -31,14 +30,6 @@ impl Reader {
     /// or fails.
     pub fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Option<Bytes>> {
         self.shared.try_read_object(coll, oid, off, len)
-    }
-
-    /// Reads for a deep scrub; `None` if there is no such object.
-    ///
-    /// # Errors
-    /// As [`ObjectRead::read`].
-    pub fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {
-        self.shared.scrub(read)
     }
 
     /// Reads from the disk what the store would otherwise wait for during these accesses. Transactions go on

@@ -518,8 +518,7 @@ impl Store {
         let shared = &self.reader.shared;
         // Errors are reported to whoever needs the rows, or the store.
         let is_moved = self.committer.queued_without_token() < MOVES_QUEUED_MAX
-            && shared.has_space_to_move(scattered.blocks.len())
-            && shared.is_unchanged(scattered).unwrap_or(false)
+            && shared.may_move(scattered)
             && self.try_submit(None, Task::Defragment(scattered)).is_ok();
         if is_moved {
             shared.defragmented_bytes.fetch_add(scattered.data.len() as u64, Ordering::Relaxed);

@@ -1,13 +1,17 @@
 //! Moves blocks to other places of the disk; see [`crate::defragment`].
 
-use super::{Result, Stage, SubmitError};
-use crate::defragment::Scattered;
-use crate::onode::{BLOCK, Block, CHUNK_BLOCKS};
+use super::{Result, SlotId, Stage, SubmitError};
+use crate::alloc::Phys;
+use crate::defragment::{Placed, Scattered};
+use crate::onode::{BLOCK, CHUNK_BLOCKS, Chunk};
 use crate::record::Piece;
 
+/// A block, and its new place.
+type Move = (Placed, Phys);
+
 impl<'a> Stage<'a> {
-    /// The object must still have the blocks, and be their only owner, and the store must have space for them.
-    /// Neither its data nor its space changes.
+    /// The family must still be all the owners of the blocks, and the store must have space for them. No object's data or
+    /// space changes.
     pub(super) fn move_blocks(&mut self, scattered: &'a Scattered) -> Result<()> {
         let mut free = self.state.alloc.lock();
         free.reuse_first = self.shared.should_reuse_blocks();
@@ -15,26 +19,17 @@ impl<'a> Stage<'a> {
         drop(free);
         let runs = runs.ok_or(SubmitError::NoSpace { wanted: scattered.data.len() as u64, left: 0 })?;
         self.changes.overlay.taken.extend(&runs);
-        let slot = self.existing(scattered.coll, &scattered.oid)?.expect("the caller looked");
         let places = runs.iter().flat_map(|(first, n)| *first..first + n);
-        self.edit(slot, |stage, onode| {
-            for (old, phys) in scattered.blocks.iter().zip(places) {
-                let chunk = match onode.chunked {
-                    // Clones that have the same row get the new places, too.
-                    true => {
-                        let (chunk, dirty) = stage.chunk_of(onode, old.number / CHUNK_BLOCKS)?;
-                        *dirty = true;
-                        chunk
-                    }
-                    false => &mut onode.inline,
-                };
-                let at = (old.number % CHUNK_BLOCKS) as usize;
-                assert_eq!(chunk.get(at), Block::Plain { phys: old.phys, crc: old.crc }, "the caller looked");
-                chunk.set(at, Block::Plain { phys, crc: old.crc });
-                stage.changes.overlay.free_block(old.phys);
+        let moves: Vec<Move> = scattered.blocks.iter().copied().zip(places).collect();
+        for oid in &scattered.family {
+            if let Some(slot) = self.existing(scattered.coll, oid)? {
+                self.move_in_object(slot, &moves)?;
             }
-            Ok(())
-        })?;
+        }
+        for (old, phys) in moves {
+            self.move_owners(old.phys, phys)?;
+            self.changes.overlay.free_block(old.phys);
+        }
         let mut rest = scattered.data.clone();
         for (phys, blocks) in runs {
             let data = rest.split_to((blocks * BLOCK) as usize);
@@ -42,4 +37,34 @@ impl<'a> Stage<'a> {
         }
         Ok(())
     }
+
+    fn move_in_object(&mut self, slot: SlotId, moves: &[Move]) -> Result<()> {
+        for part in moves.chunk_by(|(a, _), (b, _)| a.number / CHUNK_BLOCKS == b.number / CHUNK_BLOCKS) {
+            let (number, onode) = (part[0].0.number / CHUNK_BLOCKS, self.onode(slot).expect("the caller looked"));
+            if onode.chunked {
+                // Unlike a write, this changes the row for all objects that have it.
+                let (chunk, dirty) = self.chunk(onode.chunk_id(number), number)?;
+                *dirty |= move_in_chunk(chunk, part);
+            } else if number == 0 {
+                self.edit(slot, |_, onode| {
+                    move_in_chunk(&mut onode.inline, part);
+                    Ok(())
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the chunk has any of the blocks.
+fn move_in_chunk(chunk: &mut Chunk, moves: &[Move]) -> bool {
+    let mut has_any = false;
+    for (old, phys) in moves {
+        let at = (old.number % CHUNK_BLOCKS) as usize;
+        if chunk.get(at) == old.to_block() {
+            chunk.set(at, Placed { phys: *phys, ..*old }.to_block());
+            has_any = true;
+        }
+    }
+    has_any
 }

@@ -72,6 +72,18 @@ impl Stage<'_> {
         Ok(false)
     }
 
+    /// Counts the owners of a block for the new one that replaces it in all of them.
+    pub(super) fn move_owners(&mut self, from: Phys, to: Phys) -> Result<()> {
+        let (group, bit) = place(from);
+        let further = if self.may_have_owners(group) { self.owners(group)?.0.further_of(bit) } else { 0 };
+        for ((group, bit), further) in [(place(from), 0), (place(to), further)].into_iter().filter(|_| further > 0) {
+            let (owners, dirty) = self.owners(group)?;
+            owners.set_further(bit, further);
+            *dirty = true;
+        }
+        Ok(())
+    }
+
     /// Gives another object all that `chunk` refers to.
     fn share(&mut self, chunk: &Chunk) -> Result<()> {
         let plain = self.add_owners(chunk.plain_places())?;

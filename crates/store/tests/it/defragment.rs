@@ -4,10 +4,9 @@ use bytes::Bytes;
 use os::{MemStore, ObjectRead, ScrubRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
 use store::{Scattered, Store};
+use types::GHObject;
 
-use crate::gen_txn::{
-    Place, Rng, apply_both, compression, contents, findings, first_txn, object, open, pg, scrub_read,
-};
+use crate::gen_txn::{self, Place, Rng, apply_both, compression, contents, findings, first_txn, open, pg, scrub_read};
 
 const BLOCK: u64 = 4096;
 const MIB: u64 = 1 << 20;
@@ -22,6 +21,13 @@ fn write(n: u64, block: u64, data: Bytes) -> TxOp {
 
 fn clone(n: u64, dest: u64) -> TxOp {
     TxOp::Clone { coll: pg(0), oid: object(n), dest: object(dest) }
+}
+
+/// Objects 0 and 1 have the clones 10 to 99.
+fn object(n: u64) -> GHObject {
+    let mut oid = gen_txn::object(if (10..100).contains(&n) { n % 2 } else { n });
+    oid.hobj.snap = if (10..100).contains(&n) { n } else { oid.hobj.snap };
+    oid
 }
 
 fn scattered(store: &Store, n: u64, fragment_max: u64) -> Vec<Scattered> {
@@ -116,7 +122,7 @@ fn few_or_large_fragments_stay() {
 }
 
 #[test]
-fn clones_share_as_much_as_before() {
+fn unrelated_objects_share_as_much_as_before() {
     let mut pair = Pair::fragmented(Place::Files, 256);
     pair.apply(vec![clone(0, 1)]);
     let space = pair.store.space_by_pool();
@@ -129,6 +135,44 @@ fn clones_share_as_much_as_before() {
     assert_eq!((pair.requests(1), pair.store.space_by_pool()), (1, space));
     assert!(pair.disk.block.bytes_written() - written <= 16 * BLOCK);
     pair.check();
+}
+
+#[test]
+fn blocks_move_for_all_later_clones_and_the_head_but_not_for_earlier_ones() {
+    for blocks in [30, 256] {
+        let mut pair = Pair::fragmented(Place::Files, blocks);
+        for n in [10, 12, 14] {
+            pair.apply(vec![clone(0, n)]);
+            pair.scatter(0, (0..blocks).step_by(32).map(|first| first + n));
+        }
+        let space = pair.store.space_by_pool();
+        assert_eq!([14, 10, 10].map(|n| pair.defragment(n)), [usize::from(blocks > 30), 1, 0]);
+        assert_eq!((pair.requests(10), pair.store.space_by_pool()), (1, space));
+        // Each owner is counted for the new place.
+        for n in [12, 10, 0] {
+            pair.apply(vec![TxOp::Remove { coll: pg(0), oid: object(n) }]);
+        }
+        pair.check();
+    }
+}
+
+#[test]
+fn blocks_stay_that_too_many_clones_have() {
+    for (clones, moved) in [(40, 1), (45, 0)] {
+        let mut pair = Pair::new(Place::Files);
+        pair.scatter(0, (0..24).map(|n| n * 32));
+        for n in 0..clones {
+            let data = random(&mut pair.rng, 1);
+            let writes = (0..24).map(|chunk| write(0, chunk * 32 + 1, data.slice(..1)));
+            pair.store
+                .submit(0, &Transaction { ops: [clone(0, 10 + 2 * n)].into_iter().chain(writes).collect() })
+                .unwrap();
+            pair.store.commit_step().unwrap();
+        }
+        assert_eq!(pair.defragment(10), moved);
+        pair.store.close().unwrap();
+        assert_eq!(findings(&pair.disk), []);
+    }
 }
 
 #[test]
@@ -154,6 +198,7 @@ fn blocks_stay_if_their_object_has_changed_since_the_read() {
         vec![TxOp::Remove { coll, oid: oid.clone() }],
         vec![TxOp::CloneRange { coll, oid: oid.clone(), dest: object(1), off: 0, len: BLOCK, dest_off: 0 }],
         vec![clone(0, 1), write(1, 0, vec![1; 10].into())],
+        vec![clone(0, 10), write(0, 1, vec![1; 10].into())],
     ] {
         let mut pair = Pair::fragmented(Place::Files, 256);
         let found = scattered(&pair.store, 0, MIB);
@@ -230,14 +275,16 @@ fn a_crash_at_any_step_of_a_move_and_of_the_reuse_of_its_blocks_changes_no_data(
     for (place, lost) in
         [(Place::Files, CrashLoss::Random), (Place::Files, CrashLoss::All), (Place::Raw, CrashLoss::Random)]
     {
-        let Pair { disk, store, model, mut rng, .. } = Pair::fragmented(place, 64);
+        let mut pair = Pair::fragmented(place, 64);
+        pair.apply(vec![clone(0, 10), write(0, 3, vec![1; 10].into())]);
+        let Pair { disk, store, model, mut rng, .. } = pair;
         store.close().unwrap();
         let (expected, other) = (model.read(pg(0), &object(0), 0, MIB).unwrap(), random(&mut rng, 100));
         for ops in 0.. {
             let disk = disk.crash(CrashLoss::All, &mut |_| 0);
             let store = open(&disk).unwrap();
             disk.fail_after(Some(ops));
-            assert!(store.defragment(&scattered(&store, 0, MIB)[0]));
+            assert!(store.defragment(&scattered(&store, 10, MIB)[0]));
             let is_done = (1..3).all(|n| {
                 store.compact();
                 store.submit(0, &Transaction { ops: vec![write(n, 0, other.clone())] }).is_ok()
@@ -258,18 +305,26 @@ fn a_crash_at_any_step_of_a_move_and_of_the_reuse_of_its_blocks_changes_no_data(
 fn late_moves_between_random_changes_leave_what_the_model_has() {
     let (mut moved, mut refused) = (0, 0);
     for (seed, place) in (0..8).zip([Place::Files, Place::Raw].into_iter().cycle()) {
-        let (mut pair, mut rng, mut found) = (Pair::new(place), Rng(seed), Vec::new());
+        let (mut pair, mut rng, mut found) = (Pair::fragmented(place, 80), Rng(seed), Vec::new());
         for _ in 0..150 {
-            let (n, other, block) = (rng.below(3), rng.below(3), rng.below(80));
+            let [n, other] = [(); 2].map(|()| [0, 0, 1, 10, 12, 14][rng.below(6) as usize]);
+            let block = rng.below(80);
             let (coll, oid, off) = (pg(0), object(n), block * BLOCK);
             match rng.below(16) {
-                0 => pair.apply(vec![clone(n, other)]),
-                1 => pair.apply(vec![TxOp::CloneRange { coll, oid, dest: object(other), off, len: 9000, dest_off: 0 }]),
+                0 | 15 => pair.apply(vec![clone(n, other)]),
+                1 => pair.apply(vec![TxOp::CloneRange {
+                    coll,
+                    oid,
+                    dest: object(other),
+                    off,
+                    len: 90_000,
+                    dest_off: off * rng.below(2),
+                }]),
                 2 => pair.apply(vec![TxOp::Truncate { coll, oid, size: off + 77 }]),
                 3 => pair.apply(vec![write(n, block, random(&mut rng, 16))]),
                 4 => pair.store.set_compression([(1, compression(seed))].into_iter().filter(|_| block < 40).collect()),
                 5 => pair.store.compact(),
-                6..9 => pair.scatter(n, (0..6).map(|_| rng.below(80))),
+                6..9 => pair.scatter(n, (0..10).map(|_| rng.below(80))),
                 9..12 => found = scattered(&pair.store, n, MIB),
                 _ => match found.pop().map(|blocks| pair.store.defragment(&blocks)) {
                     Some(true) => moved += 1,
