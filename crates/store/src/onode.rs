@@ -244,6 +244,11 @@ impl Onode {
         }
     }
 
+    /// Whether this chunk begins before its end.
+    pub fn has_chunk(&self, number: u64) -> bool {
+        number < self.size.div_ceil(INLINE_SIZE)
+    }
+
     /// The numbers of all chunk rows that it may have, and for which chunks.
     pub fn chunk_rows(&self) -> impl Iterator<Item = (Range<u32>, u64)> {
         self.borrowed.runs().chain([(0..u32::MAX, self.id)])

@@ -1,18 +1,20 @@
 //! Finds all owners of blocks, since each of them has to learn the new place.
 //!
 //! The store only counts the owners of a block. They are looked for in the later clones and the head of the object, at the same
-//! offset, and all are found if they are as many as were counted. Earlier clones are left out: a scrub has read their blocks
-//! before, and must not move them twice.
+//! offset, and all are found if they are as many as were counted. Earlier clones are left out: the scrub has been
+//! there, and would tear their blocks apart again.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use os::{Access, AccessKind, Coll, ObjectRead};
 use sorted::SortedMap;
 use types::{GHObject, IntervalSet};
 
 use super::Placed;
+use crate::chunk_map::{PerChunk, owners_key};
 use crate::kv::{KvError, Table, Wait};
-use crate::onode::{BLOCK, CHUNK_BLOCKS};
+use crate::onode::{BLOCK, CHUNK_BLOCKS, Onode};
 use crate::owners::{Owners, group_key, place};
 use crate::read::decode_row;
 use crate::reader::Reader;
@@ -31,10 +33,11 @@ impl Reader {
         let ranges: IntervalSet = blocks.iter().map(|block| (block.number * BLOCK, BLOCK)).collect();
         let write = |(off, len)| Access::new(coll, oid.clone(), AccessKind::Write { off, len, after_clone: false });
         shared.prefetch(&ranges.iter().map(write).collect::<Vec<_>>());
-        let mut family = vec![oid.clone()];
-        if further_owners(&shared.read_state(), blocks).is_ok_and(|counts| counts.iter().all(|count| *count == 0)) {
+        let (mut family, state) = (vec![oid.clone()], shared.read_state());
+        if shared.are_owned_by(&state, coll, &family, blocks).is_ok_and(|are| !are.contains(&false)) {
             return family;
         }
+        drop(state);
         let chunks: Vec<u64> = by_chunk(blocks).map(|part| part[0].number / CHUNK_BLOCKS).collect();
         let max = MEMBERS_MAX.min(ROWS_MAX / chunks.len());
         shared.prefetch(&[Access::new(coll, oid.clone(), AccessKind::List { max })]);
@@ -56,25 +59,37 @@ impl Shared {
         family: &[GHObject],
         blocks: &[Placed],
     ) -> Result<Vec<bool>, KvError> {
-        let (mut found, mut rows) = (vec![0; blocks.len()], BTreeSet::new());
-        for key in family.iter().filter_map(|oid| state.key_in(coll, oid)) {
-            let Some(onode) = self.onode(state, &key, Wait::Yes)? else { continue };
-            let mut counts = &mut found[..];
-            for part in by_chunk(blocks) {
-                let counts = counts.split_off_mut(..part.len()).expect("there is one for each block");
-                let (number, mut chunk) = (part[0].number / CHUNK_BLOCKS, None);
-                // A row that several objects have is one owner.
-                if onode.chunked && !rows.insert((onode.chunk_id(number), number)) {
-                    continue;
-                }
-                for (block, count) in part.iter().zip(counts) {
-                    *count += u32::from(
-                        self.block_of(state, &onode, &mut chunk, block.number, Wait::Yes)? == block.to_block(),
-                    );
-                }
-            }
+        let keys = family.iter().filter_map(|oid| state.key_in(coll, oid));
+        let onodes = keys.filter_map(|key| self.onode(state, &key, Wait::Yes).transpose());
+        let onodes: Vec<Arc<Onode>> = onodes.collect::<Result<_, _>>()?;
+        let mut found = Vec::new();
+        for part in by_chunk(blocks) {
+            found.extend(self.count_owners(state, &onodes, part)?);
         }
         Ok(found.into_iter().zip(further_owners(state, blocks)?).map(|(found, further)| found == 1 + further).collect())
+    }
+
+    /// How many owners each of these blocks of one chunk has among the objects. None if the first object's row is not theirs alone.
+    fn count_owners(&self, state: &State, onodes: &[Arc<Onode>], blocks: &[Placed]) -> Result<Vec<u32>, KvError> {
+        let (number, mut counts) = (blocks[0].number / CHUNK_BLOCKS, vec![0; blocks.len()]);
+        let row_of = |onode: &Onode| onode.chunked.then(|| onode.chunk_id(number));
+        if let Some(id) = onodes.first().and_then(|first| row_of(first).filter(|id| *id != first.id)) {
+            let row = state.layers.get(Table::ChunkOwners, &owners_key(id))?;
+            let others: PerChunk = row.map(|row| decode_row(Table::ChunkOwners, row)).transpose()?.unwrap_or_default();
+            if onodes.iter().filter(|onode| row_of(onode) == Some(id)).count() as u64 <= others.get(number as u32) {
+                return Ok(counts);
+            }
+        }
+        let mut rows = BTreeSet::new();
+        // A row that several objects have is one owner.
+        for onode in onodes.iter().filter(|o| o.has_chunk(number) && row_of(o).is_none_or(|id| rows.insert(id))) {
+            let mut chunk = None;
+            for (block, count) in blocks.iter().zip(&mut counts) {
+                *count +=
+                    u32::from(self.block_of(state, onode, &mut chunk, block.number, Wait::Yes)? == block.to_block());
+            }
+        }
+        Ok(counts)
     }
 }
 

@@ -41,13 +41,19 @@ impl<'a> Stage<'a> {
     fn move_in_object(&mut self, slot: SlotId, moves: &[Move]) -> Result<()> {
         for part in moves.chunk_by(|(a, _), (b, _)| a.number / CHUNK_BLOCKS == b.number / CHUNK_BLOCKS) {
             let (number, onode) = (part[0].0.number / CHUNK_BLOCKS, self.onode(slot).expect("the caller looked"));
+            if !onode.has_chunk(number) {
+                break;
+            }
             if onode.chunked {
                 // Unlike a write, this changes the row for all objects that have it.
                 let (chunk, dirty) = self.chunk(onode.chunk_id(number), number)?;
                 *dirty |= move_in_chunk(chunk, part);
-            } else if number == 0 {
+                continue;
+            }
+            let mut inline = onode.inline.clone();
+            if move_in_chunk(&mut inline, part) {
                 self.edit(slot, |_, onode| {
-                    move_in_chunk(&mut onode.inline, part);
+                    onode.inline = inline;
                     Ok(())
                 })?;
             }

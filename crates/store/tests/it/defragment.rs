@@ -122,18 +122,24 @@ fn few_or_large_fragments_stay() {
 }
 
 #[test]
-fn unrelated_objects_share_as_much_as_before() {
+fn blocks_stay_that_an_unrelated_object_or_an_earlier_clone_has() {
+    for other in [1, 10] {
+        let mut pair = Pair::fragmented(Place::Files, 256);
+        pair.apply(vec![clone(0, other)]);
+        assert_eq!(pair.defragment(0), 0, "it has the same rows");
+        pair.scatter(0, (0..12).map(|n| n * 21 + 1));
+        let space = pair.store.space_by_pool();
+        assert_eq!(pair.defragment(0), 1);
+        assert_eq!((pair.store.defragmented_bytes(), pair.store.space_by_pool()), (12 * BLOCK, space));
+        pair.check();
+    }
+}
+
+#[test]
+fn a_clone_and_a_head_with_the_same_rows_move_together() {
     let mut pair = Pair::fragmented(Place::Files, 256);
-    pair.apply(vec![clone(0, 1)]);
-    let space = pair.store.space_by_pool();
-    assert_eq!(pair.defragment(1), 1);
-    assert_eq!((pair.requests(0), pair.requests(1), pair.store.space_by_pool()), (1, 1, space));
-    // Only these belong to object 0 alone.
-    pair.scatter(0, (0..12).map(|n| n * 21));
-    let (space, written) = (pair.store.space_by_pool(), pair.disk.block.bytes_written());
-    assert_eq!(pair.defragment(0), 1);
-    assert_eq!((pair.requests(1), pair.store.space_by_pool()), (1, space));
-    assert!(pair.disk.block.bytes_written() - written <= 16 * BLOCK);
+    pair.apply(vec![clone(0, 10)]);
+    assert_eq!((pair.defragment(10), pair.requests(0), pair.requests(10)), (1, 1, 1));
     pair.check();
 }
 
