@@ -6,6 +6,9 @@ use crate::defragment::{Placed, Scattered};
 use crate::onode::{BLOCK, CHUNK_BLOCKS, Chunk};
 use crate::record::Piece;
 
+/// How often a move looks further for free blocks that are close enough together. That costs far less than reading them did.
+const SEARCHES_MAX: usize = 16;
+
 /// A block, and its new place.
 type Move = (Placed, Phys);
 
@@ -15,7 +18,8 @@ impl<'a> Stage<'a> {
     pub(super) fn move_blocks(&mut self, scattered: &'a Scattered) -> Result<()> {
         let mut free = self.state.alloc.lock();
         free.reuse_first = self.shared.should_reuse_blocks();
-        let runs = free.alloc_if(scattered.blocks.len() as u64, |runs| scattered.is_improved_by(runs));
+        let search = |_| free.alloc_if(scattered.blocks.len() as u64, |runs| scattered.is_improved_by(runs));
+        let runs = (0..SEARCHES_MAX).find_map(search);
         drop(free);
         let runs = runs.ok_or(SubmitError::NoSpace { wanted: scattered.data.len() as u64, left: 0 })?;
         self.changes.overlay.taken.extend(&runs);

@@ -238,24 +238,19 @@ fn a_nearly_full_disk_is_left_as_it_is() {
 }
 
 #[test]
-fn blocks_do_not_move_to_free_space_that_is_just_as_scattered() {
-    [2, 25].into_iter().for_each(check_free_space_with_gaps_every);
-}
-
-fn check_free_space_with_gaps_every(step: u64) {
-    let mut pair = Pair::fragmented(Place::Files, 24);
-    let data = random(&mut pair.rng, 1024);
-    pair.apply(vec![write(1, 0, data)]);
-    pair.apply(
-        (0..40).map(|n| TxOp::Zero { coll: pg(0), oid: object(1), off: n * step * BLOCK, len: BLOCK }).collect(),
-    );
-    // The search for free blocks begins at the front again.
-    pair.store.close().unwrap();
-    pair.store = open(&pair.disk).unwrap();
-    let found = scattered(&pair.store, 0, MIB);
-    assert!(!pair.store.defragment(&found[0]));
-    assert!((0..3).any(|_| pair.store.defragment(&found[0])), "behind the gaps");
-    pair.check();
+fn a_move_skips_free_space_that_is_just_as_scattered_or_gives_up() {
+    for (step, gaps, moves) in [(25, 40, 1), (2, 40, 1), (2, 500, 0)] {
+        let mut pair = Pair::fragmented(Place::Files, 24);
+        let data = random(&mut pair.rng, 1024);
+        pair.apply(vec![write(1, 0, data)]);
+        let gap = |n: u64| TxOp::Zero { coll: pg(0), oid: object(1), off: n * step * BLOCK, len: BLOCK };
+        pair.apply((0..gaps).map(gap).collect());
+        // The search for free blocks begins at the front again.
+        pair.store.close().unwrap();
+        pair.store = open(&pair.disk).unwrap();
+        assert_eq!((pair.defragment(0), pair.requests(0) < 12), (moves, moves > 0), "{gaps} gaps");
+        pair.check();
+    }
 }
 
 #[test]
