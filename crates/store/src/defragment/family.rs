@@ -69,7 +69,8 @@ impl Shared {
         Ok(found.into_iter().zip(further_owners(state, blocks)?).map(|(found, further)| found == 1 + further).collect())
     }
 
-    /// How many owners each of these blocks of one chunk has among the objects. None if the first object's row is not theirs alone.
+    /// How many owners each of these blocks of one chunk has among the objects. All counts are 0 if the first object shares
+    /// its row with one that is not among them.
     fn count_owners(&self, state: &State, onodes: &[Arc<Onode>], blocks: &[Placed]) -> Result<Vec<u32>, KvError> {
         let (number, mut counts) = (blocks[0].number / CHUNK_BLOCKS, vec![0; blocks.len()]);
         let row_of = |onode: &Onode| onode.chunked.then(|| onode.chunk_id(number));
