@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use crate::aligned::AlignedBuf;
 use crate::alloc::{Phys, Run};
 use crate::backlog::Backlog;
 use crate::device::{BlockDevice, Layout};
@@ -89,8 +88,8 @@ pub struct Committer {
     log_file: Arc<LogFile>,
     deferred: Mutex<Deferred>,
     /// Held while deferred pieces are written, so that whoever holds it and finds none knows that all have been
-    /// written. Locked before `deferred`. Keeps the buffer for reuse.
-    deferred_buf: Mutex<AlignedBuf>,
+    /// written. Locked before `deferred`.
+    writing_deferred: Mutex<()>,
     /// Signals that an overlay was frozen, committed or checkpointed, or that the store is stopping.
     progressed: Condvar,
     /// Counts these signals, so that none is missed between checking a condition and waiting.
@@ -116,7 +115,7 @@ fn body_len(batch: &[Queued]) -> usize {
 }
 
 /// Writes pieces, sorted by block; adjacent ones with a single write.
-fn write_small(device: &dyn BlockDevice, pieces: &[Piece], buf: &mut AlignedBuf) -> std::io::Result<()> {
+fn write_small(device: &dyn BlockDevice, pieces: &[Piece]) -> std::io::Result<()> {
     for row in pieces.chunk_by(|a, b| a.phys + a.blocks == b.phys && a.cached == b.cached) {
         if let [piece] = row {
             piece.write_to(device)?;
@@ -124,15 +123,11 @@ fn write_small(device: &dyn BlockDevice, pieces: &[Piece], buf: &mut AlignedBuf)
         }
         let at = row[0].phys * BLOCK;
         let len: usize = row.iter().map(|piece| (piece.blocks * BLOCK) as usize).sum();
-        let parts = row.iter().flat_map(padded);
+        let parts: Vec<_> = row.iter().flat_map(padded).collect();
         if row[0].cached || len < UNCACHED_MIN {
-            device.write_parts_at(at, &parts.collect::<Vec<_>>())?;
+            device.write_parts_at(at, &parts)?;
         } else {
-            // Direct I/O needs aligned memory.
-            buf.clear();
-            buf.reserve(len);
-            parts.for_each(|part| buf.extend_from_slice(part));
-            device.write_direct_at(at, buf.as_slice())?;
+            device.write_direct_parts_at(at, &parts)?;
         }
     }
     Ok(())
@@ -163,7 +158,7 @@ impl Committer {
             log_file: wal.file(),
             wal: Mutex::new(wal),
             deferred: Mutex::default(),
-            deferred_buf: Mutex::default(),
+            writing_deferred: Mutex::default(),
             progressed: Condvar::new(),
             progress_count: Mutex::new(0),
             pace: Mutex::default(),
@@ -297,23 +292,21 @@ impl Committer {
     /// Writes committed small data to its final place.
     fn write_deferred(&self) -> Result<(), String> {
         // Another thread may have taken pieces that it could not write. A checkpoint without them would lose them.
-        let mut buf = self.deferred_buf.lock().map_err(|_| self.fail("data cannot be written", "a thread panicked"))?;
+        let _writing =
+            self.writing_deferred.lock().map_err(|_| self.fail("data cannot be written", "a thread panicked"))?;
         if let Some(why) = self.shared.failed.get() {
             return Err(why.clone());
         }
         let Deferred { mut pieces, .. } = std::mem::take(&mut *locked(&self.deferred));
         pieces.sort_unstable_by_key(|p| p.phys);
         let block = &*self.shared.devices.block;
-        write_small(block, &pieces, &mut buf).map_err(|e| self.fail("data cannot be written", e))?;
+        write_small(block, &pieces).map_err(|e| self.fail("data cannot be written", e))?;
         // Otherwise the sync of the next checkpoint writes all of it at once, and commits wait for the disk.
         if let (Some(first), Some(last)) = (pieces.first(), pieces.last()) {
             block.start_writing_out(first.phys * BLOCK, (last.phys + last.blocks - first.phys) * BLOCK);
         }
         // Borrowed, so that their data is not freed under the lock that every submit needs.
         self.mark_written(pieces.iter().map(|p| p.phys));
-        if buf.capacity() > 2 * BATCH_MAX {
-            *buf = AlignedBuf::default();
-        }
         Ok(())
     }
 
@@ -777,7 +770,7 @@ mod tests {
             blocks.map(move |phys| Piece { phys, blocks: 1, data: vec![1; 100].into(), cached })
         });
         let device = Recorder::default();
-        write_small(&device, &pieces.collect::<Vec<_>>(), &mut AlignedBuf::default()).unwrap();
+        write_small(&device, &pieces.collect::<Vec<_>>()).unwrap();
         assert_eq!(*locked(&device.0), [(1, 50, false), (51, 50, true), (200, 10, false)]);
     }
 }

@@ -69,6 +69,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn write_direct_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         self.write_at(off, data)
     }
+    /// As one `write_direct_at` of all parts, one after the other.
+    fn write_direct_parts_at(&self, off: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_direct_at(off, &parts.concat())
+    }
     /// As `write_at`, for large data that may be read again soon: it stays in the page cache if later reads can find it
     /// there.
     fn write_cached_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
@@ -411,11 +415,17 @@ impl FileDevice {
         self.check_size().err().unwrap_or_else(|| io::Error::new(e.kind(), format!("{}: {e}", self.name)))
     }
 
-    /// Writes with direct I/O; `false` if the file system refuses.
-    fn try_direct(&self, file: &File, off: u64, data: &[u8]) -> io::Result<bool> {
+    /// The file for a direct write, unless the write or the file system rules that out.
+    fn direct_for(&self, off: u64, len: usize) -> Option<&File> {
+        let whole = off.is_multiple_of(ALIGN as u64) && len.is_multiple_of(ALIGN);
+        self.direct.as_ref().filter(|_| whole && !self.refused.load(Ordering::Relaxed))
+    }
+
+    /// Makes a write with direct I/O; `false` if the file system refuses.
+    fn try_direct(&self, off: u64, len: usize, write: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
         #[cfg(test)]
         others::write()?;
-        match self.guarded(off, data.len(), true, || file.write_all_at(data, off)) {
+        match self.guarded(off, len, true, write) {
             Ok(()) => Ok(true),
             Err(e) if e.kind() == io::ErrorKind::InvalidInput => {
                 if !self.refused.swap(true, Ordering::Relaxed) {
@@ -457,9 +467,7 @@ impl BlockDevice for FileDevice {
     }
 
     fn write_direct_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
-        let whole = off.is_multiple_of(ALIGN as u64) && data.len().is_multiple_of(ALIGN);
-        let direct = self.direct.as_ref().filter(|_| whole && !self.refused.load(Ordering::Relaxed));
-        let Some(file) = direct else { return self.write_at(off, data) };
+        let Some(file) = self.direct_for(off, data.len()) else { return self.write_at(off, data) };
         let mut buffer = match is_aligned(data) {
             true => None,
             false => Some(self.lock_buffers().pop().unwrap_or_default()),
@@ -474,13 +482,26 @@ impl BlockDevice for FileDevice {
                     buffer.as_slice()
                 }
             };
-            if !self.try_direct(file, at, aligned)? {
+            if !self.try_direct(at, aligned.len(), || file.write_all_at(aligned, at))? {
                 self.write_at(at, chunk)?;
             }
             at += chunk.len() as u64;
         }
         self.lock_buffers().extend(buffer);
         self.len.fetch_max(at, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn write_direct_parts_at(&self, off: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let len = parts.iter().map(|part| part.len()).sum();
+        let Some(file) = self.direct_for(off, len) else { return self.write_parts_at(off, parts) };
+        if !parts.iter().all(|part| is_aligned(part) && part.len().is_multiple_of(ALIGN)) {
+            return self.write_direct_at(off, &parts.concat());
+        }
+        if !self.try_direct(off, len, || write_all_parts(file, off, parts))? {
+            return self.write_parts_at(off, parts);
+        }
+        self.len.fetch_max(off + len as u64, Ordering::Relaxed);
         Ok(())
     }
 
@@ -492,10 +513,9 @@ impl BlockDevice for FileDevice {
     }
 
     fn write_through_at(&self, off: u64, data: &[u8]) -> io::Result<bool> {
-        let aligned = off.is_multiple_of(ALIGN as u64) && data.len().is_multiple_of(ALIGN) && is_aligned(data);
-        match &self.direct {
+        match self.direct_for(off, data.len()) {
             // Only on a device does such a write flush what was written before it.
-            Some(file) if aligned && self.disk == Some(disk::Kind::Block) && !self.refused.load(Ordering::Relaxed) => {
+            Some(file) if is_aligned(data) && self.disk == Some(disk::Kind::Block) => {
                 self.guarded(off, data.len(), true, || disk::write_through(file, off, data)).map(|()| true)
             }
             _ => self.write_direct_at(off, data).map(|()| false),
@@ -743,6 +763,23 @@ mod tests {
         assert_eq!(device.len(), 20_100);
         assert_eq!(std::fs::read(&path).unwrap()[100..], data[..]);
         std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn parts_are_written_directly_whether_or_not_they_are_aligned() {
+        let path = std::env::temp_dir().join(format!("spirula-direct-parts-{}", std::process::id()));
+        let mut data = AlignedBuf::default();
+        // More blocks than one system call takes.
+        (0..1100u32).for_each(|n| data.extend_from_slice(&n.to_le_bytes().repeat(ALIGN / 4)));
+        for (off, part_len) in [(ALIGN, ALIGN), (ALIGN, 5000), (100, ALIGN)] {
+            let device = FileDevice::open(&path, true).unwrap();
+            let parts: Vec<_> = data.as_slice().chunks(part_len).rev().collect();
+            device.write_direct_parts_at(off as u64, &parts).unwrap();
+            assert_eq!(device.len() as usize, off + data.len());
+            assert!(std::fs::read(&path).unwrap()[off..] == parts.concat());
+            assert!(!device.refused.load(Ordering::Relaxed));
+            std::fs::remove_file(&path).unwrap();
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@
 
 mod aligned;
 mod alloc;
+mod arena;
 mod backlog;
 mod bitmap;
 mod buffers;

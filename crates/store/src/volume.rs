@@ -326,6 +326,11 @@ impl BlockDevice for WaitForSpace {
         self.volume.write(data.len() as u64, || self.below.write_direct_at(off, data))
     }
 
+    fn write_direct_parts_at(&self, off: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.volume.write(bytes, || self.below.write_direct_parts_at(off, parts))
+    }
+
     fn write_cached_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         self.volume.write(data.len() as u64, || self.below.write_cached_at(off, data))
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use denc::{Encode, Encoder};
 
 use super::slots::Slots;
+use crate::arena::Arena;
 use crate::key;
 use crate::kv::Table;
 use crate::overlay::Overlay;
@@ -15,11 +16,18 @@ pub struct Changes {
     pub overlay: Overlay,
     pub(super) slots: Slots,
     encoder: Encoder,
+    /// For data that bypasses the page cache, and for data that stays in it. Each kind is adjacent on the disk, too.
+    arenas: [Arena; 2],
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self { overlay: Overlay::default(), slots: Slots::default(), encoder: Encoder::new(0) }
+        Self {
+            overlay: Overlay::default(),
+            slots: Slots::default(),
+            encoder: Encoder::new(0),
+            arenas: Default::default(),
+        }
     }
 }
 
@@ -36,13 +44,18 @@ impl Changes {
 
     /// Sets or removes the rows of the objects that have changed.
     pub(super) fn put_onodes(&mut self) {
-        let Self { overlay, slots, encoder } = self;
+        let Self { overlay, slots, encoder, .. } = self;
         slots.write_dirty(|key, onode| overlay.set(Table::Object, key, encoded(encoder, onode)));
     }
 
     /// Sets or removes a key of the omap with this number.
     pub(super) fn set_omap(&mut self, id: u64, name: &[u8], value: Option<&[u8]>) {
         self.overlay.set(Table::Omap, &key::numbered(id, name), value);
+    }
+
+    /// Copies data that goes through the log: a slice would keep the whole network frame alive.
+    pub(super) fn copy_logged(&mut self, data: &[u8], cached: bool) -> Bytes {
+        self.arenas[usize::from(cached)].copy(data)
     }
 
     /// As the log has them.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{Result, Stage, SubmitError, owned};
+use super::{Result, Stage, SubmitError};
 use crate::alloc::{Phys, Run};
 use crate::crc::crc32c;
 use crate::device::read_repeatedly;
@@ -179,7 +179,8 @@ impl Stage<'_> {
         } else {
             self.logged_bytes += bytes;
             let cached = !self.is_small_uncached;
-            self.logged.extend(pieces.into_iter().map(|piece| Piece { cached, data: owned(&piece.data), ..piece }));
+            let copy = |piece: Piece| Piece { cached, data: self.changes.copy_logged(&piece.data, cached), ..piece };
+            self.logged.extend(pieces.into_iter().map(copy));
         }
     }
 
