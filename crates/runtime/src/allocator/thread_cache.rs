@@ -6,7 +6,7 @@ use std::ptr::null_mut;
 const SIZE_MAX: usize = 8 << 10;
 const CLASSES: usize = 32;
 /// How many blocks of each class are kept: up to 3.2 MiB in all.
-const KEPT: u32 = 64;
+const KEPT: usize = 64;
 
 /// The sizes of blocks are those that mimalloc has, so that nothing more is wasted: multiples of 16, and from 64 on four in
 /// each power of two.
@@ -26,32 +26,34 @@ impl SizeClass {
     }
 }
 
-/// Each block begins with the address of the next one.
-struct FreeList {
-    first: Cell<*mut u8>,
-    /// How many more it takes.
-    room: Cell<u32>,
+/// The addresses are not kept in the blocks themselves, since reading one would wait for memory that is often not cached.
+struct Cache {
+    is_enabled: Cell<bool>,
+    lens: [Cell<u8>; CLASSES],
+    blocks: [[Cell<*mut u8>; KEPT]; CLASSES],
 }
 
 thread_local! {
     // Without a destructor, so it is there as long as the thread allocates.
-    static LISTS: [FreeList; CLASSES] =
-        const { [const { FreeList { first: Cell::new(null_mut()), room: Cell::new(0) } }; CLASSES] };
+    static CACHE: Cache = const {
+        Cache {
+            is_enabled: Cell::new(false),
+            lens: [const { Cell::new(0) }; CLASSES],
+            blocks: [const { [const { Cell::new(null_mut()) }; KEPT] }; CLASSES],
+        }
+    };
 }
 
 /// Other threads keep nothing.
 pub fn enable() {
-    LISTS.with(|lists| lists.iter().for_each(|list| list.room.set(KEPT)));
+    CACHE.with(|cache| cache.is_enabled.set(true));
 }
 
 pub fn take(class: SizeClass) -> Option<*mut u8> {
-    LISTS.with(|lists| {
-        let list = &lists[class.number];
-        let block = Some(list.first.get()).filter(|block| !block.is_null())?;
-        // SAFETY: `keep` wrote an address there, and nobody else has had the block since.
-        list.first.set(unsafe { block.cast::<*mut u8>().read() });
-        list.room.set(list.room.get() + 1);
-        Some(block)
+    CACHE.with(|cache| {
+        let len = &cache.lens[class.number];
+        len.set(len.get().checked_sub(1)?);
+        Some(cache.blocks[class.number][usize::from(len.get())].get())
     })
 }
 
@@ -60,12 +62,12 @@ pub fn take(class: SizeClass) -> Option<*mut u8> {
 /// # Safety
 /// It has the size of the class, is aligned to 16 bytes, and is no longer used.
 pub unsafe fn keep(class: SizeClass, block: *mut u8) -> bool {
-    LISTS.with(|lists| {
-        let list = &lists[class.number];
-        let Some(room) = list.room.get().checked_sub(1) else { return false };
-        // SAFETY: as the caller promises, and no class is smaller than an address.
-        unsafe { block.cast::<*mut u8>().write(list.first.replace(block)) };
-        list.room.set(room);
+    CACHE.with(|cache| {
+        let len = &cache.lens[class.number];
+        let place = cache.blocks[class.number].get(usize::from(len.get())).filter(|_| cache.is_enabled.get());
+        let Some(place) = place else { return false };
+        place.set(block);
+        len.set(len.get() + 1);
         true
     })
 }
