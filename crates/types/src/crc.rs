@@ -9,6 +9,15 @@ pub fn crc32c(seed: u32, data: &[u8]) -> u32 {
     if seed == u32::MAX {
         return !crc_fast::crc32_iscsi(data);
     }
+    // Another seed has the same effect as changing the first four bytes. That is worth a copy for the preambles of frames.
+    let mut short = [0; 32];
+    if let Some(copy) = short.get_mut(..data.len())
+        && let Some(first) = data.first_chunk()
+    {
+        copy.copy_from_slice(data);
+        copy[..4].copy_from_slice(&(u32::from_le_bytes(*first) ^ !seed).to_le_bytes());
+        return !crc_fast::crc32_iscsi(copy);
+    }
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, seed.into());
     digest.update(data);
     !(digest.finalize() as u32)
