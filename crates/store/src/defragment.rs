@@ -113,8 +113,7 @@ impl Reader {
             (count >= FRAGMENTS_MIN && are_small).then_some(count)
         };
         fragments_if_many(blocks).filter(|_| shared.has_space_to_move(blocks.len()))?;
-        let family = self.family(read.coll, &read.oid, blocks);
-        let are_owned = shared.are_owned_by(&shared.read_state(), read.coll, &family, blocks).ok()?;
+        let (family, are_owned) = self.family(read.coll, &read.oid, blocks)?;
         // A snapshot of the file system would keep the old place.
         let can_move = |i: &usize| are_owned[*i] && !device.is_shared(blocks[*i].phys * BLOCK);
         let (blocks, data): (Vec<_>, Vec<_>) = (0..blocks.len()).filter(can_move).map(|i| (blocks[i], data[i])).unzip();

@@ -49,6 +49,7 @@ mod longest_runs;
 mod onode;
 mod overlay;
 mod owners;
+mod ownership;
 mod pace;
 mod pack;
 mod patch;

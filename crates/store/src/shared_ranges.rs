@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use types::IntervalSet;
 
-use crate::chunk_map::{PerChunk, owners_key};
-use crate::kv::{KvError, Table, Wait};
+use crate::alloc::Phys;
+use crate::kv::{KvError, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
-use crate::owners::{Owners, group_key, place};
-use crate::read::decode_row;
+use crate::owners::GROUP;
 use crate::state::{Shared, State};
 
 /// The most rows that one search looks up, since the OSD waits for it. An object of 4 MiB has 32.
@@ -37,9 +36,10 @@ impl Shared {
             blocks.retain(|(_, block)| !block.is_hole());
             lookups += 1;
             // A block with a single owner would be looked for in all the others. But for scattered blocks, that is less work.
-            let groups = blocks.chunk_by(is_same_group).count();
-            if groups > 0 && groups + 1 < others.len() && !is_row_shared(state, onode, chunk)? {
-                blocks = with_other_owners(state, &blocks)?;
+            let groups = blocks.chunk_by(|a, b| counted_at(a) / GROUP == counted_at(b) / GROUP).count();
+            if groups > 0 && groups + 1 < others.len() && state.further_row_owners(onode, chunk)? == 0 {
+                let mut further = state.further_owners(blocks.iter().map(counted_at))?.into_iter();
+                blocks.retain(|_| further.next() > Some(0));
                 lookups += groups;
             }
             for (other, ranges) in others.iter().zip(&mut found) {
@@ -60,33 +60,11 @@ impl Shared {
     }
 }
 
-/// Whether another object has the same row for this chunk. Such a row counts as one owner of its blocks.
-fn is_row_shared(state: &State, onode: &Onode, chunk: u64) -> Result<bool, KvError> {
-    let Some(row) = state.layers.get(Table::ChunkOwners, &owners_key(onode.chunk_id(chunk)))? else { return Ok(false) };
-    Ok(decode_row::<PerChunk>(Table::ChunkOwners, row)?.get(chunk as u32) > 0)
-}
-
-/// Those of the blocks that have more than one owner.
-fn with_other_owners(state: &State, blocks: &[Numbered]) -> Result<Vec<Numbered>, KvError> {
-    let mut kept = Vec::new();
-    for group in blocks.chunk_by(is_same_group) {
-        if let Some(row) = state.layers.get(Table::Shared, &group_key(group_and_bit(&group[0]).0))? {
-            let shared = decode_row::<Owners>(Table::Shared, row)?.blocks();
-            kept.extend(group.iter().filter(|block| shared & group_and_bit(block).1 != 0).cloned());
-        }
-    }
-    Ok(kept)
-}
-
-fn is_same_group(a: &Numbered, b: &Numbered) -> bool {
-    group_and_bit(a).0 == group_and_bit(b).0
-}
-
-/// Where the table `shared` counts a block's owners.
-fn group_and_bit((_, block): &Numbered) -> (u32, u128) {
-    place(match block {
+/// The place for which the table `shared` counts a block's owners.
+fn counted_at((_, block): &Numbered) -> Phys {
+    match block {
         Block::Hole => 0,
         Block::Plain { phys, .. } => *phys,
         Block::Packed(extent, _) => extent.place(),
-    })
+    }
 }

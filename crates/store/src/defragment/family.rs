@@ -4,7 +4,6 @@
 //! offset, and all are found if they are as many as were counted. Earlier clones are left out: the scrub has been
 //! there, and would tear their blocks apart again.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use os::{Access, AccessKind, Coll, ObjectRead};
@@ -12,11 +11,8 @@ use sorted::SortedMap;
 use types::{GHObject, IntervalSet};
 
 use super::Placed;
-use crate::chunk_map::{PerChunk, owners_key};
-use crate::kv::{KvError, Table, Wait};
+use crate::kv::{KvError, Wait};
 use crate::onode::{BLOCK, CHUNK_BLOCKS, Onode};
-use crate::owners::{Owners, group_key, place};
-use crate::read::decode_row;
 use crate::reader::Reader;
 use crate::state::{Shared, State};
 
@@ -26,27 +22,29 @@ const MEMBERS_MAX: usize = 64;
 const ROWS_MAX: usize = 1024;
 
 impl Reader {
-    /// The object, followed by those that may share these blocks with it. Prefetches what
-    /// [`Shared::are_owned_by`] needs, for which transactions would otherwise wait.
-    pub(super) fn family(&self, coll: Coll, oid: &GHObject, blocks: &[Placed]) -> Vec<GHObject> {
+    /// The object, followed by those that may share these blocks with it, and what [`Shared::are_owned_by`] says of them.
+    /// Prefetches what that needs, for which transactions would otherwise wait.
+    pub(super) fn family(&self, coll: Coll, oid: &GHObject, blocks: &[Placed]) -> Option<(Vec<GHObject>, Vec<bool>)> {
         let shared = &self.shared;
+        let write = |oid: &GHObject, off, len| {
+            Access::new(coll, oid.clone(), AccessKind::Write { off, len, after_clone: false })
+        };
+        let owned_by = |family: &[GHObject]| shared.are_owned_by(&shared.read_state(), coll, family, blocks).ok();
         let ranges: IntervalSet = blocks.iter().map(|block| (block.number * BLOCK, BLOCK)).collect();
-        let write = |(off, len)| Access::new(coll, oid.clone(), AccessKind::Write { off, len, after_clone: false });
-        shared.prefetch(&ranges.iter().map(write).collect::<Vec<_>>());
-        let (mut family, state) = (vec![oid.clone()], shared.read_state());
-        if shared.are_owned_by(&state, coll, &family, blocks).is_ok_and(|are| !are.contains(&false)) {
-            return family;
+        shared.prefetch(&ranges.iter().map(|(off, len)| write(oid, off, len)).collect::<Vec<_>>());
+        let mut family = vec![oid.clone()];
+        let mut are_owned = owned_by(&family)?;
+        if are_owned.contains(&false) {
+            let offsets: Vec<u64> = by_chunk(blocks).map(|part| part[0].number * BLOCK).collect();
+            let max = MEMBERS_MAX.min(ROWS_MAX / offsets.len());
+            shared.prefetch(&[Access::new(coll, oid.clone(), AccessKind::List { max })]);
+            let listed = self.list(coll, oid, max).map(|(found, _)| found).unwrap_or_default();
+            family.extend(listed.into_iter().filter(|other| other != oid && other.hobj.is_same_family(&oid.hobj)));
+            let writes = family.iter().flat_map(|oid| offsets.iter().map(|off| write(oid, *off, BLOCK)));
+            shared.prefetch(&writes.collect::<Vec<_>>());
+            are_owned = owned_by(&family)?;
         }
-        drop(state);
-        let chunks: Vec<u64> = by_chunk(blocks).map(|part| part[0].number / CHUNK_BLOCKS).collect();
-        let max = MEMBERS_MAX.min(ROWS_MAX / chunks.len());
-        shared.prefetch(&[Access::new(coll, oid.clone(), AccessKind::List { max })]);
-        let listed = self.list(coll, oid, max).map(|(found, _)| found).unwrap_or_default();
-        family.extend(listed.into_iter().filter(|other| other != oid && other.hobj.is_same_family(&oid.hobj)));
-        let read = |chunk: &u64| AccessKind::Read { off: chunk * CHUNK_BLOCKS * BLOCK, len: 1 };
-        let reads = family.iter().flat_map(|oid| chunks.iter().map(|n| Access::new(coll, oid.clone(), read(n))));
-        shared.prefetch(&reads.collect::<Vec<_>>());
-        family
+        Some((family, are_owned))
     }
 }
 
@@ -66,24 +64,22 @@ impl Shared {
         for part in by_chunk(blocks) {
             found.extend(self.count_owners(state, &onodes, part)?);
         }
-        Ok(found.into_iter().zip(further_owners(state, blocks)?).map(|(found, further)| found == 1 + further).collect())
+        let further = state.further_owners(blocks.iter().map(|block| block.phys))?;
+        Ok(found.into_iter().zip(further).map(|(found, further)| found == 1 + further).collect())
     }
 
-    /// How many owners each of these blocks of one chunk has among the objects. All counts are 0 if the first object shares
-    /// its row with one that is not among them.
+    /// How many owners each of these blocks of one chunk has among the objects. A row that several of them have is one owner,
+    /// and none if any other object has it too.
     fn count_owners(&self, state: &State, onodes: &[Arc<Onode>], blocks: &[Placed]) -> Result<Vec<u32>, KvError> {
         let (number, mut counts) = (blocks[0].number / CHUNK_BLOCKS, vec![0; blocks.len()]);
-        let row_of = |onode: &Onode| onode.chunked.then(|| onode.chunk_id(number));
-        if let Some(id) = onodes.first().and_then(|first| row_of(first).filter(|id| *id != first.id)) {
-            let row = state.layers.get(Table::ChunkOwners, &owners_key(id))?;
-            let others: PerChunk = row.map(|row| decode_row(Table::ChunkOwners, row)).transpose()?.unwrap_or_default();
-            if onodes.iter().filter(|onode| row_of(onode) == Some(id)).count() as u64 <= others.get(number as u32) {
-                return Ok(counts);
-            }
+        let mut rows: SortedMap<u64, (&Onode, u64)> = SortedMap::new();
+        for onode in onodes.iter().filter(|onode| onode.has_chunk(number)) {
+            rows.entry(onode.chunk_id(number)).or_insert((onode, 0)).1 += 1;
         }
-        let mut rows = BTreeSet::new();
-        // A row that several objects have is one owner.
-        for onode in onodes.iter().filter(|o| o.has_chunk(number) && row_of(o).is_none_or(|id| rows.insert(id))) {
+        for (onode, members) in rows.into_values() {
+            if members <= state.further_row_owners(onode, number)? {
+                continue;
+            }
             let mut chunk = None;
             for (block, count) in blocks.iter().zip(&mut counts) {
                 *count +=
@@ -96,18 +92,4 @@ impl Shared {
 
 fn by_chunk(blocks: &[Placed]) -> impl Iterator<Item = &[Placed]> {
     blocks.chunk_by(|a, b| a.number / CHUNK_BLOCKS == b.number / CHUNK_BLOCKS)
-}
-
-/// How many owners each of the blocks has besides the first.
-fn further_owners(state: &State, blocks: &[Placed]) -> Result<Vec<u32>, KvError> {
-    let mut groups: SortedMap<u32, Owners> = SortedMap::new();
-    let count = |block: &Placed| {
-        let (group, bit) = place(block.phys);
-        if state.may_share_blocks && !groups.contains_key(&group) {
-            let row = state.layers.get(Table::Shared, &group_key(group))?;
-            groups.insert(group, row.map(|row| decode_row(Table::Shared, row)).transpose()?.unwrap_or_default());
-        }
-        Ok(groups.get(&group).map_or(0, |owners| owners.further_of(bit)))
-    };
-    blocks.iter().map(count).collect()
 }

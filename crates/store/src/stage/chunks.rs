@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Result, SlotId, Stage};
-use crate::chunk_map::{PerChunk, owners_key};
+use crate::chunk_map::PerChunk;
 use crate::kv::{Table, Wait};
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, INLINE_SIZE, Onode, chunk_key};
 use crate::read::{decode_row, read_chunk};
@@ -43,9 +43,7 @@ impl Stage<'_> {
     /// How many further objects have the chunk rows of a number.
     fn chunk_owners(&mut self, id: u64) -> Result<&mut (PerChunk, bool)> {
         if !self.chunk_owners.contains_key(&id) {
-            let row = self.state.layers.get(Table::ChunkOwners, &owners_key(id))?;
-            let owners = row.map(|row| decode_row(Table::ChunkOwners, row)).transpose()?.unwrap_or_default();
-            self.chunk_owners.insert(id, (owners, false));
+            self.chunk_owners.insert(id, (self.state.owners_of_chunks(id)?, false));
         }
         Ok(self.chunk_owners.get_mut(&id).expect("just put there"))
     }

@@ -14,7 +14,7 @@ use crate::extent::Extent;
 use crate::key;
 use crate::kv::Table;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode};
-use crate::owners::{Owners, group_key, place};
+use crate::owners::{Owners, place};
 use crate::read::decode_row;
 use crate::row_map::RowMap;
 use crate::space::Counts;
@@ -25,9 +25,7 @@ impl Stage<'_> {
             Entry::Occupied(known) => return Ok(known.into_mut()),
             Entry::Vacant(vacant) => vacant,
         };
-        let row = self.state.layers.get(Table::Shared, &group_key(group))?;
-        let owners = row.map(|row| decode_row(Table::Shared, row)).transpose()?.unwrap_or_default();
-        Ok(vacant.insert((owners, false)))
+        Ok(vacant.insert((self.state.owners_of_group(group)?, false)))
     }
 
     /// Whether another chunk has the extent, too.

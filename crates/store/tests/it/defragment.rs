@@ -136,6 +136,19 @@ fn blocks_stay_that_an_unrelated_object_or_an_earlier_clone_has() {
 }
 
 #[test]
+fn blocks_stay_if_a_rollback_has_given_the_head_the_rows_of_an_earlier_clone() {
+    let mut pair = Pair::fragmented(Place::Files, 256);
+    pair.apply(vec![clone(0, 10)]);
+    pair.scatter(0, (0..8).map(|chunk| chunk * 32 + 1));
+    pair.apply(vec![clone(0, 12), clone(10, 0)]);
+    assert_eq!((pair.defragment(10), pair.requests(10)), (1, 1));
+    let before = pair.store.defragmented_bytes();
+    assert_eq!(pair.defragment(12), 1);
+    assert_eq!((pair.store.defragmented_bytes() - before, pair.requests(10)), (8 * BLOCK, 1));
+    pair.check();
+}
+
+#[test]
 fn a_clone_and_a_head_with_the_same_rows_move_together() {
     let mut pair = Pair::fragmented(Place::Files, 256);
     pair.apply(vec![clone(0, 10)]);
