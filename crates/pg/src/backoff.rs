@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use messages::{BackoffOp, MOSDBackoff};
 use node::ConnId;
-use types::HObject;
+use types::{HObject, OsdReqId};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -90,16 +90,18 @@ impl PgCopy {
     pub(crate) fn back_off_pg(&mut self, env: &mut Env, op: &ClientOp) {
         let (begin, end) = (self.id.pgid.hobj_start(), self.id.pgid.hobj_end(self.pool.pg_num));
         self.back_off(env, op, begin, end);
+        self.waiting.drop_later(op);
     }
 
-    pub(crate) fn back_off_object(&mut self, env: &mut Env, op: &ClientOp, soid: HObject) {
-        self.back_off(env, op, soid.clone(), soid);
+    /// Blocks the op's object. Returns the later requests that are dropped with it.
+    pub(crate) fn back_off_object(&mut self, env: &mut Env, op: &ClientOp) -> Vec<OsdReqId> {
+        self.back_off(env, op, op.head(), op.head());
+        self.waiting.drop_later(op)
     }
 
     /// Has the client of an op, which the caller drops, hold back what is in a range.
     fn back_off(&mut self, env: &mut Env, op: &ClientOp, begin: HObject, end: HObject) {
         let conn = op.conn;
-        self.waiting.drop_later(op);
         if self.backoffs.blocks(conn, &op.head()) {
             return;
         }

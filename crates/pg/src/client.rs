@@ -506,7 +506,7 @@ impl Primary {
             op.delayed(env.now, "waiting for scrub");
             return pg.waiting.for_scrub.push(op);
         }
-        if op.access.write_ordered() && !op.tries_when_full() && pg.waiting.is_room_awaited(&op) {
+        if op.access.write_ordered() && pg.waiting.is_room_awaited(&op) {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
@@ -530,7 +530,9 @@ impl Primary {
         let hold_back = env.cfg.backoff_on_degraded || env.cfg.backoff_on_unfound && self.missing_loc.is_unfound(&soid);
         // After a backoff, clients send only the ops for that head again: not those that need one of its clones, nor listings.
         if hold_back && soid == op.head() && op.knows_backoff() {
-            pg.back_off_object(env, &op, soid.clone());
+            for reqid in pg.back_off_object(env, &op) {
+                self.note_backed_off(pg, env, reqid, soid.clone());
+            }
             return self.recover_soon(pg, env, &soid);
         }
         let here = pg.missing.contains(&soid);

@@ -56,7 +56,7 @@ impl OpQueue {
         }
     }
 
-    pub fn retain(&mut self, keep: impl Fn(&ClientOp) -> bool) {
+    pub fn retain(&mut self, keep: impl FnMut(&ClientOp) -> bool) {
         self.0.retain(keep);
     }
 }

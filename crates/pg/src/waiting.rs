@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::HashMap;
 use node::Now;
-use types::{EVersion, HObject};
+use types::{EVersion, HObject, OsdReqId, osd_flag};
 
 use crate::client::ClientOp;
 use crate::injected_bugs::{self, Bug};
@@ -132,9 +132,14 @@ impl Waiting {
     }
 
     /// Whether an op has to wait behind those that wait for room: a write always, a read behind its object's writes.
+    /// `FULL_TRY` never waits, and `FULL_FORCE` only behind other such ops on its object.
     pub fn is_room_awaited(&self, op: &ClientOp) -> bool {
-        let of_object = |other: &ClientOp| other.msg.hobj.head() == op.msg.hobj.head();
-        op.access.write && self.any_for_room() || self.for_room.iter().any(of_object)
+        let of_object = |other: &ClientOp| other.msg.hobj.is_same_family(&op.msg.hobj);
+        let mut waiting = self.for_room.iter();
+        match op.tries_when_full() {
+            true => !op.msg.has_flag(osd_flag::FULL_TRY) && waiting.any(|o| o.tries_when_full() && of_object(o)),
+            false => waiting.any(|o| op.access.write || of_object(o)),
+        }
     }
 
     pub fn hold_for_room(&mut self, mut op: ClientOp) {
@@ -146,14 +151,25 @@ impl Waiting {
         !self.for_room.is_empty()
     }
 
-    /// The client will repeat this op, so its later ones on the object must not come first. Those that wait for the object or
-    /// for the activation are behind it anyway.
-    pub fn drop_later(&mut self, op: &ClientOp) {
-        let head = op.head();
-        let others = [&mut self.for_map, &mut self.for_readable, &mut self.for_scrub, &mut self.for_room];
-        for ops in self.for_lock.get_mut(&head).into_iter().chain(others) {
-            ops.retain(|o| o.conn != op.conn || o.arrival < op.arrival || o.head() != head);
-        }
+    /// The client will repeat this op, so its later ones on the object must not come first, whatever they wait for. Returns
+    /// their request ids.
+    pub fn drop_later(&mut self, op: &ClientOp) -> Vec<OsdReqId> {
+        let mut dropped = Vec::new();
+        let mut stays = |o: &ClientOp| {
+            let is_later = o.conn == op.conn && o.arrival > op.arrival && o.msg.hobj.is_same_family(&op.msg.hobj);
+            dropped.extend(is_later.then_some(o.reqid));
+            !is_later
+        };
+        self.queues_mut().for_each(|ops| ops.retain(&mut stays));
+        dropped.sort_unstable();
+        dropped
+    }
+
+    /// In no particular order.
+    fn queues_mut(&mut self) -> impl Iterator<Item = &mut OpQueue> {
+        let queues = [&mut self.ready, &mut self.for_map, &mut self.for_active, &mut self.for_readable].into_iter();
+        let queues = queues.chain([&mut self.for_scrub, &mut self.for_room]);
+        queues.chain(self.for_object.values_mut()).chain(self.for_lock.values_mut())
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &ClientOp> {
@@ -170,9 +186,7 @@ impl Waiting {
     }
 
     pub fn retain(&mut self, keep: impl Fn(&ClientOp) -> bool) {
-        let queues = [&mut self.ready, &mut self.for_map, &mut self.for_active, &mut self.for_readable];
-        queues.into_iter().chain([&mut self.for_scrub, &mut self.for_room]).for_each(|l| l.retain(&keep));
-        self.for_object.values_mut().chain(self.for_lock.values_mut()).for_each(|l| l.retain(&keep));
+        self.queues_mut().for_each(|l| l.retain(&keep));
         self.for_commit.values_mut().for_each(|l| l.retain(&keep));
     }
 }
@@ -204,11 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn a_backoff_drops_the_later_ops_of_its_client_that_wait_for_the_lock() {
+    fn a_backoff_drops_the_later_ops_of_its_client_wherever_they_wait() {
         let mut waiting = Waiting::default();
         let op = |conn, arrival| ClientOp { conn: ConnId(conn), ..op(arrival) };
         waiting.for_lock.insert(op(1, 0).head(), [op(1, 1), op(1, 3), op(2, 4)].into_iter().collect());
-        waiting.drop_later(&op(1, 2));
+        waiting.for_object.insert(HObject { snap: 7, ..op(1, 0).head() }, [op(1, 5)].into_iter().collect());
+        waiting.ready.push(op(1, 6));
+        assert_eq!(waiting.drop_later(&op(1, 2)).len(), 3);
         assert_eq!(waiting.iter().map(|op| op.arrival).collect::<Vec<_>>(), [1, 4]);
     }
 }

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
 
+mod backoff_order;
 mod caps;
 mod cluster;
 mod compare;
@@ -143,6 +144,12 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
             c.op_flags = types::osd_flag::FULL_TRY;
             c.send_op(primary, name, cluster::swap(old, &"x".repeat(100 << 10)));
             c.op_flags = 0;
+        }
+        ["append", name, text, "full_force"] => {
+            c.op_flags = types::osd_flag::FULL_FORCE;
+            let answer = op(c, primary, name, append(text));
+            c.op_flags = 0;
+            return answer;
         }
         ["setxattr", name, "big"] => return op(c, primary, name, cluster::set_xattr(&"x".repeat(4 << 20))),
         ["setxattr", name, value, "full_try"] => {
@@ -311,8 +318,6 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         ["failsafe_full", osd, on] => {
             c.hosts.get_mut(&num(osd)).expect("an OSD").failsafe_full = *on == "on";
-            c.with_pg(num(osd), pg::Pg::recheck_space);
-            c.settle();
         }
         ["free_space", osd, mib] => c.set_space(num(osd), (num(mib) as u64) << 20, 1 << 40),
         // The entries and dups on an OSD's disk.

@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Confirms the backoffs that were received, as all clients do at once.
-    fn confirm_backoffs(&mut self) {
+    pub fn confirm_backoffs(&mut self) {
         for (osd, m) in std::mem::take(&mut self.unconfirmed) {
             let (client, ack) = (self.client.clone(), MOSDBackoff { op: BackoffOp::AckBlock, ..m });
             if self.hosts[&osd].running {
