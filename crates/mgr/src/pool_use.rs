@@ -2,6 +2,7 @@
 
 use osdmap::OsdMap;
 use sorted::SortedMap;
+use types::osd_stat::failsafe_bytes;
 use types::{OsdId, PgPool, PoolStat};
 
 use crate::stats::PgMap;
@@ -107,7 +108,7 @@ fn rule_avail(pgs: &PgMap, map: &OsdMap, p: &PgPool) -> u64 {
     let full = f64::from(map.full_ratio);
     let avail = |(osd, weight): (&OsdId, &f64)| {
         let statfs = &pgs.osds.get(osd)?.statfs;
-        let unusable = statfs.total as f64 * (1.0 - full);
+        let unusable = (statfs.total as f64 * (1.0 - full)).max(failsafe_bytes(statfs.total) as f64);
         (*weight > 0.0).then(|| (statfs.available as f64 - unusable).max(0.0) * all / weight)
     };
     let least = weights.iter().filter_map(avail).reduce(f64::min);

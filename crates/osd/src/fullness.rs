@@ -4,6 +4,7 @@ use messages::{MOSDFull, Paxos};
 use os::Statfs;
 use osdmap::state;
 use types::options::Config;
+use types::osd_stat::failsafe_bytes;
 
 use crate::context::Cx;
 use crate::{Osd, State};
@@ -81,7 +82,7 @@ impl Osd {
         let used = 1.0 - s.available as f64 / s.total as f64;
         let injected = self.fullness.injected;
         self.fullness.failsafe_full = used >= self.fullness.failsafe_ratio
-            || s.available < failsafe(s.total)
+            || s.available < failsafe_bytes(s.total)
             || injected.is_some_and(|i| i.failsafe_full);
         let Some(maps) = &self.maps else { return };
         let state = self.fullness.wanted(maps.current(), &s);
@@ -109,17 +110,10 @@ impl Osd {
     }
 }
 
-/// With less than this available, only operations that free space are accepted, since writes that replicas have in
-/// progress must still fit. It is smaller on a small disk, but large enough that the OSD counts as full before a write
-/// of 4 MiB has to wait for space.
-fn failsafe(total: u64) -> u64 {
-    (96 << 20).min(total / 12 + (total / 24).max(5 << 20))
-}
-
 /// The flag of the highest of the map's ratios that is exceeded. Whatever the ratios are, a disk is full with less than
-/// [`failsafe`] available, and nearly full with less than twice that.
+/// [`failsafe_bytes`] available, and nearly full with less than twice that.
 fn state_of(map: &osdmap::OsdMap, s: &Statfs) -> u32 {
-    if s.available < failsafe(s.total) {
+    if s.available < failsafe_bytes(s.total) {
         return state::FULL;
     }
     let used = 1.0 - s.available as f64 / s.total as f64;
@@ -131,7 +125,7 @@ fn state_of(map: &osdmap::OsdMap, s: &Statfs) -> u32 {
     let crossed = ratios.into_iter().find(|(ratio, _)| *ratio > 0.0 && used >= f64::from(*ratio));
     match crossed {
         Some((_, bit)) => bit,
-        None if s.available < 2 * failsafe(s.total) => state::NEARFULL,
+        None if s.available < 2 * failsafe_bytes(s.total) => state::NEARFULL,
         None => 0,
     }
 }

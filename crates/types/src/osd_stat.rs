@@ -9,6 +9,13 @@ use crate::features;
 use crate::framed::{framed, unframed};
 use crate::ids::{Epoch, OsdId};
 
+/// With less than this available of `total` bytes, an OSD is full whatever the ratios say, and accepts only operations that free
+/// space: writes that replicas have in progress must still fit. It is smaller on a small disk, but large enough that the OSD
+/// counts as full before a write of 4 MiB has to wait for space.
+pub fn failsafe_bytes(total: u64) -> u64 {
+    (96 << 20).min(total / 12 + (total / 24).max(5 << 20))
+}
+
 /// `store_statfs_t`: space of one store, or of one pool in it. All in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreStatfs {

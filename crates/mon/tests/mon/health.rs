@@ -467,3 +467,15 @@ fn a_monitor_whose_store_is_too_large_is_listed() {
     assert_eq!(c.tell(r#"{"prefix":"config set","var":"mon_data_size_warn","val":["1G"]}"#).0, 0);
     assert!(!c.codes().contains(&"MON_DISK_BIG".to_owned()));
 }
+
+#[test]
+fn max_avail_is_zero_when_a_disk_of_any_size_is_full() {
+    for (total, available, max_avail) in [(1024, 96, 0), (1024, 106, 10), (10_240, 512, 0), (10_240, 522, 10)] {
+        let mut c = with_pool(&[]);
+        let mut stats = MPGStats::default();
+        (stats.osd_stat.statfs.total, stats.osd_stat.statfs.available) = (total << 20, available << 20);
+        (0..3).for_each(|osd| c.report(osd, stats.clone()));
+        let shown = c.json(r#"{"prefix":"df","format":"json"}"#)["pools"][0]["stats"]["max_avail"].as_u64();
+        assert_eq!(shown.map(|bytes| (bytes + (1 << 19)) >> 20), Some(max_avail), "{available} of {total} MiB");
+    }
+}
