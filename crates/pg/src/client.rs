@@ -562,15 +562,14 @@ impl Primary {
                 pg.reply(env, op, *reply);
             }
             Executed::Write(ws) => {
-                match self.check_space(pg, env, &op, &ws.txn) {
-                    Admission::Admit => (),
+                let ws = match self.check_space(pg, env, &op, &ws.txn) {
+                    Admission::Admit => ws,
                     Admission::Wait => return self.wait_for_room(pg, env, op),
-                    Admission::Refuse if op.follows_writes() => return self.wait_until_free(pg, env, op),
+                    // Otherwise a resend could succeed, after the client's later writes.
                     Admission::Refuse => {
-                        self.unlock(pg, &mut op);
-                        return pg.reply_error(env, op, -ENOSPC);
+                        pg.with_op_env(Some(self), env, &op, |env| ops::logged_error(env, &op.msg, ENOSPC))
                     }
-                }
+                };
                 let reqid = op.reqid;
                 op.prefetched.clear();
                 op.copied = None;

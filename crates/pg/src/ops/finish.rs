@@ -145,7 +145,7 @@ impl Exec<'_, '_> {
         let stats = ObjectStatSum { num_whiteouts: 0, ..self.stats.clone() };
         let entry = error_entry(self.env, self.goid.hobj.clone(), -result, op_returns);
         let effects = effects.map(|e| *e);
-        log_only(entry, reply, effects, stats)
+        Executed::Write(log_only(entry, reply, effects, stats))
     }
 
     /// A vector that failed. If it would write, the failure is logged, so that a resend gets the same reply.
@@ -165,7 +165,7 @@ impl Exec<'_, '_> {
         }
         let op_returns = self.op_returns(&reply);
         let entry = error_entry(self.env, self.goid.hobj.clone(), errno, op_returns);
-        log_only(entry, reply, None, ObjectStatSum::default())
+        Executed::Write(log_only(entry, reply, None, ObjectStatSum::default()))
     }
 
     fn effects_of(&self, user_version: Version) -> Option<Box<Effects>> {
@@ -277,6 +277,13 @@ fn moves_image_to_trash(msg: &MOSDOp) -> bool {
         && calls(msg).any(|call| call.class.name == "rbd" && call.method.name == "trash_add")
 }
 
+/// What is written in place of a vector that ran, but cannot be stored.
+pub(crate) fn logged_error(env: &OpEnv, msg: &MOSDOp, errno: Errno) -> Box<WriteSet> {
+    let mut reply = Box::new(MOSDOpReply::to(msg, -errno, env.epoch, osd_flag::ACK | osd_flag::ONDISK));
+    reply.set_reply_versions(env.next_version, 0);
+    log_only(error_entry(env, msg.hobj.clone(), errno, Vec::new()), reply, None, ObjectStatSum::default())
+}
+
 fn error_entry(env: &OpEnv, soid: HObject, errno: Errno, op_returns: Vec<OpReturn>) -> LogEntry {
     LogEntry {
         op: LogOp::Error,
@@ -290,13 +297,13 @@ fn error_entry(env: &OpEnv, soid: HObject, errno: Errno, op_returns: Vec<OpRetur
     }
 }
 
-fn log_only(entry: LogEntry, reply: Box<MOSDOpReply>, effects: Option<Effects>, stats: ObjectStatSum) -> Executed {
-    Executed::Write(Box::new(WriteSet {
+fn log_only(entry: LogEntry, reply: Box<MOSDOpReply>, effects: Option<Effects>, stats: ObjectStatSum) -> Box<WriteSet> {
+    Box::new(WriteSet {
         txn: Transaction::new(),
         log: vec![entry],
         contexts: Vec::new(),
         stats,
         reply: Some(reply),
         effects: effects.map(Box::new),
-    }))
+    })
 }

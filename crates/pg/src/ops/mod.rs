@@ -47,6 +47,7 @@ mod xxhash;
 pub use access::Access;
 pub(crate) use access::{Call, calls};
 pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
+pub(crate) use finish::logged_error;
 pub use precheck::execute;
 pub use scrub_writes::{
     clear_overlaps, record_chosen, record_digests, record_rebuilt, record_replaced, record_snapset, unshare_head,

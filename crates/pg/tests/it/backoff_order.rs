@@ -1,5 +1,5 @@
 //! A random test: a client that obeys backoffs writes to one object, and its writes wait for maps, space, scrubs and recovery.
-//! They must be carried out in the order in which they were sent.
+//! They must be carried out in the order in which they were sent, and all of them unless the object is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,8 +8,10 @@ use messages::{BackoffOp, Body};
 use pg::Pg;
 use types::{EVersion, osd_flag, osdmap_flag};
 
-use crate::cluster::{Cluster, append, get};
-use crate::sweep::{Rng, each_seed};
+use crate::cluster::{Cluster, append, copy_from, get, put, roll_back, swap};
+use crate::sweep::{Rng, each_seed, restore_health};
+
+const PLENTY: u64 = 1 << 40;
 
 #[derive(Default)]
 struct Client {
@@ -43,7 +45,7 @@ impl Client {
 fn disturb(c: &mut Cluster, client: &mut Client, rng: &mut Rng) {
     let other = 1 + rng.below(2) as i32;
     let primary = c.hosts.get_mut(&0).unwrap();
-    match rng.below(12) {
+    match rng.below(17) {
         0 | 1 => primary.failsafe_full ^= true,
         2 | 3 => primary.deaf ^= true,
         4 => c.with_pg(0, Pg::recheck_space),
@@ -52,6 +54,15 @@ fn disturb(c: &mut Cluster, client: &mut Client, rng: &mut Rng) {
         7 => c.tick(Duration::from_secs(5)),
         // A read then finds no good copy, unless osd.2 has one.
         8 => [0, 1].into_iter().for_each(|osd| c.make_unreadable(osd, "a")),
+        9 => c.set_space(other, [10 << 20, PLENTY][rng.below(2)], PLENTY),
+        10 | 11 if c.snaps.len() < 3 => _ = c.make_snap(),
+        10 | 11 => c.remove_snap(c.snaps[1]),
+        12 => {
+            c.hang_up();
+            c.replies.clear();
+            client.backoffs.clear();
+            client.must_resend = true;
+        }
         _ => {
             if c.hosts[&other].running {
                 c.kill(other);
@@ -71,13 +82,21 @@ fn play(seed: u64) {
     c.op_flags = [0, osd_flag::FULL_FORCE][rng.below(2)];
     c.client_is_late = true;
     c.settle();
-    c.send_op(0, "a", append("x"));
+    c.send_op(0, "a", put("x"));
+    c.send_op(0, "b", put("x"));
     c.settle();
     for _ in 0..1500 {
         match rng.below(24) {
             0 => disturb(&mut c, &mut client, &mut rng),
             1..4 if client.backoffs.is_empty() && !client.must_resend => {
-                client.open.insert(c.send_op(0, "a", append("x")));
+                let ops = match rng.below(12) {
+                    0 if !c.snaps.is_empty() => roll_back(c.snaps[0]),
+                    1 => swap("x", "x"),
+                    2 => copy_from("b"),
+                    3 | 4 => put("x"),
+                    _ => append("x"),
+                };
+                client.open.insert(c.send_op(0, "a", ops));
             }
             4 => _ = c.send_op(0, "a", get()),
             _ => (0..rng.below(10)).for_each(|_| c.step_one(rng.below(1000))),
@@ -86,6 +105,17 @@ fn play(seed: u64) {
             client.receive(&mut c);
         }
     }
+    client.must_resend |= c.hosts.values().any(|host| !host.running);
+    c.hosts.get_mut(&0).unwrap().failsafe_full = false;
+    (1..3).for_each(|osd| c.set_space(osd, PLENTY, PLENTY));
+    restore_health(&mut c);
+    for _ in 0..6 {
+        c.with_pg(0, Pg::recheck_space);
+        c.settle();
+        c.tick(Duration::from_secs(7));
+        client.receive(&mut c);
+    }
+    assert!(client.open.is_empty() || c.state().contains("unfound"), "{:?} {}", client.open, c.state());
 }
 
 #[test]

@@ -75,7 +75,8 @@ impl Cluster {
         for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
             let host = self.hosts.get_mut(&osd).expect("a host");
             host.live.make_data_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
-            host.durable.make_data_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
+            // A new clone may not be durable yet.
+            let _ = host.durable.make_data_unreadable(Coll::Pg(self.pgid), &oid);
         }
     }
 
