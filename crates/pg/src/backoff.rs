@@ -70,6 +70,11 @@ impl Backoffs {
         self.by_conn.values().flatten().filter(held_back).map(|b| &b.begin)
     }
 
+    /// The connections of which ops are being dropped.
+    pub fn conns(&self) -> impl Iterator<Item = ConnId> {
+        self.by_conn.keys().copied()
+    }
+
     /// The client has confirmed a backoff: all that it sent before has arrived.
     pub fn confirmed(&mut self, conn: ConnId, id: u64) {
         let Some(list) = self.by_conn.get_mut(&conn) else { return };

@@ -776,7 +776,8 @@ impl PgCopy {
     /// This copy is going away. What waits for a later map is meant for the PG as it is then.
     pub(crate) fn recall_ops_for_later_maps(&mut self, env: &mut Env) {
         let ops = std::iter::from_fn(|| self.waiting.for_map.pop());
-        env.out.extend(ops.map(|op| PgOutput::Recall { conn: op.conn }));
+        // Backoffs may have dropped such ops, and the next copy would not drop the later ones.
+        env.out.extend(ops.map(|op| op.conn).chain(self.backoffs.conns()).map(|conn| PgOutput::Recall { conn }));
     }
 
     /// Whether the client will resend this op, perhaps to another OSD, so that it must not be carried out here (Ceph:

@@ -296,7 +296,7 @@ pub struct FileDevice {
     name: String,
 }
 
-/// Direct writes are split into pieces of this size: 1 MiB at a time is faster than 4 (with three writers: 1.6 GB/s
+/// A direct write from one buffer is split into pieces of this size: 1 MiB at a time is faster than 4 (with three writers: 1.6 GB/s
 /// against 1.3), and data that must be copied for alignment stays in the CPU's cache.
 const DIRECT_CHUNK: usize = 1 << 20;
 
