@@ -561,32 +561,18 @@ impl Primary {
                 }
                 pg.reply(env, op, *reply);
             }
-            Executed::Write(ws) => {
-                let ws = match self.check_space(pg, env, &op, &ws.txn) {
-                    Admission::Admit => ws,
-                    Admission::Wait => return self.wait_for_room(pg, env, op),
-                    // Otherwise a resend could succeed, after the client's later writes.
-                    Admission::Refuse => {
-                        pg.with_op_env(Some(self), env, &op, |env| ops::logged_error(env, &op.msg, ENOSPC))
-                    }
-                };
-                let reqid = op.reqid;
-                op.prefetched.clear();
-                op.copied = None;
-                pg.let_writes_follow(&mut op);
-                let resends = pg.waiting.take_resends(&op);
-                let version = ws.log.last().map_or(pg.info.last_update, |entry| entry.version);
-                self.submit_write(pg, env, Some(op), reqid, *ws);
-                resends.into_iter().for_each(|op| self.answer_with_original(pg, env, op, version));
-            }
+            Executed::Write(ws) => match self.check_space(pg, env, &op, &ws.txn) {
+                Admission::Admit => self.submit_op(pg, env, op, *ws),
+                Admission::Wait => return self.wait_for_room(pg, env, op),
+                Admission::Refuse => self.fail_op(pg, env, op, ENOSPC),
+            },
             Executed::Blocked(Blocked::Missing(soid)) => self.wait_for_object(pg, env, op, soid),
             Executed::Blocked(Blocked::Full) => self.wait_for_room(pg, env, op),
             Executed::Blocked(Blocked::Read(ranges)) => pg.start_reads(env, op, ranges),
             Executed::Blocked(Blocked::Damaged { soid, why }) => self.damaged(pg, env, op, &soid, why),
             Executed::Blocked(Blocked::Unlistable(why)) => {
                 env.cluster_log(Level::Error, format!("{} cannot list objects: {why}", pg.id.pgid));
-                self.unlock(pg, &mut op);
-                pg.reply_error(env, op, -EIO);
+                self.fail_op(pg, env, op, EIO);
             }
             Executed::Blocked(Blocked::Remote(source)) => {
                 let token = env.tokens.next();
@@ -604,6 +590,28 @@ impl Primary {
         if pg.watches.take_unchecked() {
             self.drop_shut_out_watches(pg, env);
         }
+    }
+
+    fn submit_op(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, ws: WriteSet) {
+        let reqid = op.reqid;
+        op.prefetched.clear();
+        op.copied = None;
+        pg.let_writes_follow(&mut op);
+        let resends = pg.waiting.take_resends(&op);
+        let version = ws.log.last().map_or(pg.info.last_update, |entry| entry.version);
+        self.submit_write(pg, env, Some(op), reqid, ws);
+        resends.into_iter().for_each(|op| self.answer_with_original(pg, env, op, version));
+    }
+
+    /// Ends an op that holds its lock with an error that may pass. That of a write is logged, or its resend could succeed
+    /// after the client's later writes.
+    fn fail_op(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, errno: i32) {
+        if op.access.write && !op.access.pg_op {
+            let ws = pg.with_op_env(Some(self), env, &op, |op_env| ops::logged_error(op_env, &op.msg, errno));
+            return self.submit_op(pg, env, op, *ws);
+        }
+        self.unlock(pg, &mut op);
+        pg.reply_error(env, op, -errno);
     }
 
     /// The op gives up its lock and queues for it again, for instance until the writes that it has joined have committed.
@@ -669,15 +677,14 @@ impl Primary {
 
     /// Our copy of the object cannot be read. Fetches it from another copy, or waits for an OSD that may have one;
     /// otherwise the client gets EIO (Ceph: `rep_repair_primary_object`).
-    pub(crate) fn damaged(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, soid: &HObject, why: String) {
+    pub(crate) fn damaged(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, soid: &HObject, why: String) {
         env.cluster_log(Level::Error, format!("{} {soid}: {why}", pg.id.pgid));
         // A PG that was never written has no object to recover, and could not tell its peers that it lacks one.
         let may_come_back = !pg.info.last_update.is_zero()
             && (self.repair_own_copy(pg, env, soid) || self.wait_for_other_copy(pg, env, soid));
         if !may_come_back && !self.is_left_to_recovery(pg, soid) {
             self.scrub_after_read_error(pg, env);
-            self.unlock(pg, &mut op);
-            return pg.reply_error(env, op, -EIO);
+            return self.fail_op(pg, env, op, EIO);
         }
         self.wait_for_object(pg, env, op, soid.clone());
     }

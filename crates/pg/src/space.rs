@@ -60,7 +60,7 @@ impl Reserve {
 #[derive(Debug, Clone, Copy)]
 struct SpaceReport {
     bytes: u64,
-    /// When it last acknowledged a write, or else first reported; on the monotonic clock.
+    /// When it last acknowledged a write that needs space, or else first reported; on the monotonic clock.
     at: Duration,
     /// Whether the OSD reports with leases too. One of an older version does so only for writes.
     is_renewed: bool,
@@ -234,10 +234,15 @@ impl PeerSpace {
         }
     }
 
+    /// The same if the OSD has not been given anything that needs space.
+    pub(crate) fn reported_without_write(&mut self, now: Duration, osd: OsdId, report: i32) {
+        self.reported(self.reports.get(&osd).map_or(now, |last| last.at), osd, report);
+    }
+
     /// The report that came with the acknowledgement of a lease. Older versions send none.
     pub(crate) fn reported_with_lease(&mut self, now: Duration, osd: OsdId, report: Option<i32>) {
         if let Some(report) = report {
-            self.reported(self.reports.get(&osd).map_or(now, |last| last.at), osd, report);
+            self.reported_without_write(now, osd, report);
         }
         if let Some(last) = self.reports.get_mut(&osd) {
             last.is_renewed = report.is_some();

@@ -277,7 +277,7 @@ fn moves_image_to_trash(msg: &MOSDOp) -> bool {
         && calls(msg).any(|call| call.class.name == "rbd" && call.method.name == "trash_add")
 }
 
-/// What is written in place of a vector that ran, but cannot be stored.
+/// The write that only logs that a vector has failed.
 pub(crate) fn logged_error(env: &OpEnv, msg: &MOSDOp, errno: Errno) -> Box<WriteSet> {
     let mut reply = Box::new(MOSDOpReply::to(msg, -errno, env.epoch, osd_flag::ACK | osd_flag::ONDISK));
     reply.set_reply_versions(env.next_version, 0);

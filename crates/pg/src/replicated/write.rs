@@ -319,7 +319,11 @@ impl Primary {
         if pg.is_stale(from, m.map_epoch) || !self.is_active() {
             return;
         }
-        env.space.reported(env.now.mono, from, m.result);
+        // Writes that need no space, such as failed ones, must not take the turn of one that waits for an idle OSD.
+        match self.repops.get_mut(tid).is_some_and(|repop| repop.need > 0) {
+            true => env.space.reported(env.now.mono, from, m.result),
+            false => env.space.reported_without_write(env.now.mono, from, m.result),
+        }
         self.repop_committed(pg, env, from, tid);
     }
 
