@@ -5,7 +5,7 @@
 //!
 //! Invariant: the writes to an object are carried out in the order in which they arrived, whatever each has to wait for.
 //! All lists have that order ([`op_queue`](crate::op_queue)), and no op passes one on its object that waits. Only ops that
-//! may use the last space on a disk do not wait behind those that may not.
+//! may use the last space on a disk do not wait behind those that may not; the writes of their own client that they pass fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -510,6 +510,12 @@ impl Primary {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
+        // Carried out later, they would undo this write. Nor can it wait for them: it may be the deletion that makes room.
+        while op.access.write
+            && let Some(passed) = pg.waiting.take_passed_write(&op)
+        {
+            self.fail_op(pg, env, passed, ENOSPC);
+        }
         if op.access.write && self.is_reserved(&head) || self.scrub.repairs.awaits_lock(&head) {
             return pg.waiting.hold_for_lock(env.now, op, head);
         }
@@ -603,9 +609,9 @@ impl Primary {
         resends.into_iter().for_each(|op| self.answer_with_original(pg, env, op, version));
     }
 
-    /// Ends an op that holds its lock with an error that may pass. That of a write is logged, or its resend could succeed
-    /// after the client's later writes.
-    fn fail_op(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, errno: i32) {
+    /// Ends an op with an error that may pass. That of a write is logged, or its resend could succeed after the client's
+    /// later writes.
+    pub(crate) fn fail_op(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp, errno: i32) {
         if op.access.write && !op.access.pg_op {
             let ws = pg.with_op_env(Some(self), env, &op, |op_env| ops::logged_error(op_env, &op.msg, errno));
             return self.submit_op(pg, env, op, *ws);

@@ -92,7 +92,7 @@ impl Primary {
                 pg.waiting.for_scrub.push(op);
             }
             Err(Obstacle::Lock) => pg.waiting.hold_for_lock(env.now, op, head.clone()),
-            Err(Obstacle::Unreadable) => pg.end_with_error(env, op, -EIO),
+            Err(Obstacle::Unreadable) => self.fail_op(pg, env, op, EIO),
         }
         None
     }

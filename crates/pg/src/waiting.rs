@@ -142,6 +142,14 @@ impl Waiting {
         }
     }
 
+    /// Takes a write that waits for room, and that the same client has sent to the same object before `op`.
+    pub fn take_passed_write(&mut self, op: &ClientOp) -> Option<ClientOp> {
+        let is_earlier_write =
+            |o: &&ClientOp| o.access.write && o.reqid.name == op.reqid.name && o.reqid.tid < op.reqid.tid;
+        let passed = self.for_room.iter().filter(is_earlier_write).find(|o| o.msg.hobj.is_same_family(&op.msg.hobj))?;
+        self.for_room.take(passed.reqid)
+    }
+
     pub fn hold_for_room(&mut self, mut op: ClientOp) {
         op.share.release();
         self.for_room.push(op);

@@ -281,7 +281,7 @@ fn moves_image_to_trash(msg: &MOSDOp) -> bool {
 pub(crate) fn logged_error(env: &OpEnv, msg: &MOSDOp, errno: Errno) -> Box<WriteSet> {
     let mut reply = Box::new(MOSDOpReply::to(msg, -errno, env.epoch, osd_flag::ACK | osd_flag::ONDISK));
     reply.set_reply_versions(env.next_version, 0);
-    log_only(error_entry(env, msg.hobj.clone(), errno, Vec::new()), reply, None, ObjectStatSum::default())
+    log_only(error_entry(env, msg.hobj.head(), errno, Vec::new()), reply, None, ObjectStatSum::default())
 }
 
 fn error_entry(env: &OpEnv, soid: HObject, errno: Errno, op_returns: Vec<OpReturn>) -> LogEntry {

@@ -79,7 +79,8 @@ fn play(seed: u64) {
     let mut rng = Rng::new(seed);
     let (mut c, mut client) = (Cluster::new(3, 3, 1 + rng.below(2) as u8), Client::default());
     (c.cfg.backoff_on_degraded, c.map_by_map) = (rng.below(3) == 0, rng.below(2) == 0);
-    c.op_flags = [0, osd_flag::FULL_FORCE][rng.below(2)];
+    let flags = [0, osd_flag::FULL_FORCE, osd_flag::FULL_TRY];
+    let flags = [flags[rng.below(2)], flags[rng.below(3)]];
     c.client_is_late = true;
     c.settle();
     c.send_op(0, "a", put("x"));
@@ -96,6 +97,7 @@ fn play(seed: u64) {
                     3 | 4 => put("x"),
                     _ => append("x"),
                 };
+                c.op_flags = flags[usize::from(rng.below(4) == 0)];
                 client.open.insert(c.send_op(0, "a", ops));
             }
             4 => _ = c.send_op(0, "a", get()),
