@@ -123,6 +123,8 @@ pub struct Stage<'a> {
     counts: Counts,
     /// Compressed extents of the current object of which some blocks were replaced, and their chunks.
     torn: Vec<(u64, Arc<Extent>)>,
+    /// Compressed extents that objects got with cloned ranges, and their chunks.
+    cloned_extents: Vec<(SlotId, u64, Arc<Extent>)>,
     /// The extent that was decompressed last, with its data unless it is damaged: a disk may need seconds to refuse a read.
     unpacked: Option<(Arc<Extent>, Option<Vec<u8>>)>,
     /// The current operation writes an object of the OSD itself, which is in no pool.
@@ -166,6 +168,7 @@ impl<'a> Stage<'a> {
             pieces: PieceIndex::default(),
             counts: Counts::default(),
             torn: Vec::new(),
+            cloned_extents: Vec::new(),
             unpacked: None,
             is_for_osd: false,
             is_small_uncached: false,
@@ -174,7 +177,8 @@ impl<'a> Stage<'a> {
         let done = match task {
             Task::Apply(txn, packed, effort) => {
                 stage.effort = effort;
-                txn.ops.iter().enumerate().try_for_each(|(i, op)| stage.apply(op, packed.get(&i)))
+                let applied = txn.ops.iter().enumerate().try_for_each(|(i, op)| stage.apply(op, packed.get(&i)));
+                applied.and_then(|()| stage.unpack_cloned_parts())
             }
             Task::Defragment(scattered) => stage.move_blocks(scattered),
         };
@@ -507,6 +511,7 @@ impl<'a> Stage<'a> {
         let slack = self.slack(&onode)?;
         self.drop_blocks_from(&mut onode, 0)?;
         self.torn.clear();
+        self.cloned_extents.retain(|(owner, ..)| *owner != slot);
         self.count(slot, -slack);
         self.clear_omap(&mut onode);
         self.clear_attrs(&mut onode);
@@ -528,6 +533,7 @@ impl<'a> Stage<'a> {
             self.move_space(&onode, self.pool(from), self.pool(to))?;
         }
         self.changes.slots.put(to, onode);
+        self.cloned_extents.iter_mut().filter(|(owner, ..)| *owner == from).for_each(|(owner, ..)| *owner = to);
         Ok(())
     }
 

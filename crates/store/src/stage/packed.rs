@@ -157,6 +157,16 @@ impl Stage<'_> {
         Ok(())
     }
 
+    /// Treats an extent of which only a part was cloned as if the other blocks had been overwritten. This waits for the end of
+    /// the transaction, whose later ranges may bring the other blocks, and which may remove the source.
+    pub(super) fn unpack_cloned_parts(&mut self) -> Result<()> {
+        for extents in std::mem::take(&mut self.cloned_extents).chunk_by(|a, b| a.0 == b.0) {
+            self.torn.extend(extents.iter().map(|(_, number, extent)| (*number, extent.clone())));
+            self.edit_data(extents[0].0, |_, _| Ok(()))?;
+        }
+        Ok(())
+    }
+
     /// `rest` has the blocks' numbers in the object and in the extent.
     fn unpack_rest(&mut self, onode: &mut Onode, extent: &Arc<Extent>, rest: &[(u64, u64)]) -> Result<()> {
         // What cannot be read stays as it is, so that reading it fails.

@@ -211,6 +211,7 @@ impl Stage<'_> {
                     && !stage.chunk_to_edit(onode, to / CHUNK_BLOCKS)?.has(extent)
                 {
                     stage.share_extent(extent)?;
+                    stage.cloned_extents.push((dest, to / CHUNK_BLOCKS, extent.clone()));
                 }
                 stage.set_block(onode, to, block.clone())?;
             }

@@ -304,6 +304,46 @@ fn a_range_to_the_end_of_a_small_compressed_object_takes_no_space() {
     assert_sound(&disk, store);
 }
 
+/// Clones one block of object 0 to the same place in object 1.
+fn clone_block(i: u64) -> TxOp {
+    TxOp::CloneRange { coll: pg(0), oid: object(0), dest: object(1), off: i * BLOCK, len: BLOCK, dest_off: i * BLOCK }
+}
+
+#[test]
+fn a_few_cloned_blocks_do_not_keep_their_whole_extent() {
+    let rename = TxOp::MoveRename { coll: pg(0), oid: object(1), dest_coll: pg(0), dest: object(0) };
+    // As in backfill and import, where the source is trimmed later, and as in recovery, where it is replaced at once.
+    for (cloned, then, later, left) in [(1, vec![], vec![remove(0)], 1), (7, vec![remove(0), rename], vec![], 0)] {
+        let ((disk, store), old, new) = (new_store(), text(1, 16 * BLOCK), text(2, (16 - cloned) * BLOCK));
+        change(&store, vec![write(0, 0, &old)]);
+        change(&store, [vec![write(1, cloned * BLOCK, &new)], (0..cloned).map(clone_block).collect(), then].concat());
+        change(&store, later);
+        assert!(space(&store).allocated <= 16 * BLOCK, "{:?} with {cloned} blocks", space(&store));
+        assert!(read(&store, left) == [&old[..(cloned * BLOCK) as usize], &new].concat());
+        assert_sound(&disk, store);
+    }
+}
+
+#[test]
+fn an_extent_that_is_cloned_block_by_block_stays_shared() {
+    let ((disk, store), data) = (new_store(), text(1, 16 * BLOCK));
+    change(&store, vec![write(0, 0, &data)]);
+    let before = space(&store).allocated;
+    change(&store, (0..16).map(clone_block).collect());
+    assert_eq!((space(&store).allocated, read(&store, 1)), (before, data.to_vec()));
+    assert_sound(&disk, store);
+}
+
+#[test]
+fn an_object_may_be_replaced_after_a_range_was_cloned_to_it() {
+    let ((disk, store), data) = (new_store(), text(1, 16 * BLOCK));
+    change(&store, vec![write(0, 0, &data)]);
+    let far = TxOp::CloneRange { coll: pg(0), oid: object(0), dest: object(1), off: 0, len: BLOCK, dest_off: MIB };
+    change(&store, vec![far, remove(1), clone_block(0)]);
+    assert!(read(&store, 1) == data[..BLOCK as usize]);
+    assert_sound(&disk, store);
+}
+
 #[test]
 fn ranges_share_extents_wherever_they_are_put() {
     let (disk, store) = new_store();
