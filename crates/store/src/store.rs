@@ -536,8 +536,11 @@ impl Store {
         let spare = || self.spare_changes.lock().unwrap_or_else(|p| p.into_inner());
         let mut changes = spare().take().unwrap_or_default();
         let applied = self.apply(token, task, &mut changes);
-        changes.overlay.clear();
-        *spare() = applied.is_ok().then_some(changes);
+        match applied {
+            Ok(()) => changes.overlay.clear(),
+            Err(_) => changes.discard(),
+        }
+        *spare() = Some(changes);
         applied
     }
 
@@ -684,6 +687,20 @@ mod tests {
 
     fn object(n: u32) -> GHObject {
         HObject { oid: n.to_string().as_str().into(), ..HObject::default() }.into()
+    }
+
+    #[test]
+    fn small_writes_share_a_buffer_although_transactions_between_them_are_refused() {
+        let (coll, (_, _, store)) = (Coll::Meta, empty_store());
+        let submit = |op| store.submit(0, &Transaction { ops: vec![op] });
+        submit(TxOp::MkColl { coll, bits: 0 }).unwrap();
+        for n in 0..2 {
+            let (data, fadvise) = (Bytes::from(vec![1; 4096]), types::op_flag::FADVISE_DONTNEED);
+            submit(TxOp::Write { coll, oid: object(n), off: 0, data, fadvise }).unwrap();
+            submit(TxOp::MkColl { coll, bits: 0 }).unwrap_err();
+        }
+        let at: Vec<_> = store.reader.shared.lock_pending().values().map(|piece| piece.data.as_ptr().addr()).collect();
+        assert_eq!(at[0].abs_diff(at[1]), 4096);
     }
 
     #[test]

@@ -37,6 +37,12 @@ impl Changes {
     /// For changes that take more memory, the buffer is allocated at once.
     const RESERVE_FROM: usize = 4 << 20;
 
+    /// Forgets all of a transaction that was refused. The arenas stay: a buffer that is given up early takes all its memory
+    /// until its last copy is freed.
+    pub fn discard(&mut self) {
+        *self = Self { arenas: std::mem::take(&mut self.arenas), ..Self::default() };
+    }
+
     /// Sets a row to the encoding of a value, or removes it.
     pub(super) fn put(&mut self, table: Table, key: &[u8], value: Option<&impl Encode>) {
         self.overlay.set(table, key, encoded(&mut self.encoder, value));
