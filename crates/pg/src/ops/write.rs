@@ -195,7 +195,8 @@ impl Exec<'_, '_> {
     pub fn set_alloc_hint(&mut self, object_size: u64, write_size: u64, flags: u32) {
         self.create_object();
         self.modify = true;
-        if self.note_alloc_hint(object_size, write_size, flags) {
+        // Stores before format 4 kept no flags, although the object info has them.
+        if self.note_alloc_hint(object_size, write_size, flags) || flags != 0 {
             self.push(TxOp::SetAllocHint { coll: self.coll(), oid: self.goid.clone(), object_size, write_size, flags });
         }
     }

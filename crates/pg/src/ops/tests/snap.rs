@@ -332,20 +332,28 @@ fn statistics_stay_correct_through_rollback_truncate_and_delete() {
 #[test]
 fn the_store_gets_a_hint_again_after_it_has_lost_it_with_the_data() {
     let mut r = Rig::new();
-    let is_told = |r: &mut Rig, flags| {
-        let args = OpArgs::AllocHint { expected_object_size: 9, expected_write_size: 9, flags };
-        assert_eq!(r.run("o", vec![OsdOp::new(op::SETALLOCHINT, args, ""), write(0, "x")]), 0);
-        r.last_txn.ops.iter().any(|op| matches!(op, os::TxOp::SetAllocHint { .. }))
-    };
-    assert_eq!([1, 1].map(|flags| is_told(&mut r, flags)), [true, false]);
+    assert_eq!([1, 1].map(|size| r.stores_hint(size, 0)), [true, false]);
     r.snaps(3, &[3]);
     assert_eq!(r.run("o", vec![plain(op::DELETE)]), 0);
-    assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [true, true]);
+    assert_eq!([1, 2].map(|size| r.stores_hint(size, 0)), [true, true]);
     assert_eq!(r.roll_back("o", 3), 0);
-    assert_eq!([1, 2].map(|flags| is_told(&mut r, flags)), [false, true]);
+    assert_eq!([1, 2].map(|size| r.stores_hint(size, 0)), [false, true]);
+}
+
+#[test]
+fn the_store_gets_every_hint_with_flags_and_the_first_without() {
+    let mut r = Rig::new();
+    assert_eq!([256, 256, 0, 0].map(|flags| r.stores_hint(9, flags)), [true, true, true, false]);
 }
 
 impl Rig {
+    /// Runs a write with an allocation hint, and tells whether the store got that.
+    fn stores_hint(&mut self, size: u64, flags: u32) -> bool {
+        let args = OpArgs::AllocHint { expected_object_size: size, expected_write_size: size, flags };
+        assert_eq!(self.run("o", vec![OsdOp::new(op::SETALLOCHINT, args, ""), write(0, "x")]), 0);
+        self.last_txn.ops.iter().any(|op| matches!(op, TxOp::SetAllocHint { .. }))
+    }
+
     /// An object whose twenty clones each lack two ranges of the next one.
     fn with_many_clones() -> Self {
         let mut r = Self::new();
