@@ -1,23 +1,25 @@
 //! Strings as in Ceph: arbitrary bytes, compared as bytes.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+
+use triomphe::ThinArc;
 
 /// Ceph's `std::string` for strings that clients choose: object names, keys, namespaces, attribute names. They need not
-/// be UTF-8. Clones share the bytes.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// be UTF-8. Clones share the bytes. It is a single pointer, because logs and missing sets have millions of them.
+#[derive(Clone, Default)]
 pub struct ByteStr(
     /// `None` if and only if it is empty, as most keys and namespaces are. These then need no reference count, and are
     /// compared without a call.
-    Option<Arc<[u8]>>,
+    Option<ThinArc<(), u8>>,
 );
 
 impl ByteStr {
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
-        self.0.as_deref().unwrap_or_default()
+        self.0.as_ref().map_or(&[], |shared| &shared.slice)
     }
 
     #[inline]
@@ -51,13 +53,42 @@ impl From<String> for ByteStr {
 impl From<&[u8]> for ByteStr {
     #[inline]
     fn from(s: &[u8]) -> Self {
-        Self((!s.is_empty()).then(|| Arc::from(s)))
+        Self((!s.is_empty()).then(|| ThinArc::from_header_and_slice((), s)))
     }
 }
 
 impl From<Vec<u8>> for ByteStr {
     fn from(s: Vec<u8>) -> Self {
         Self::from(s.as_slice())
+    }
+}
+
+impl PartialEq for ByteStr {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(a), Some(b)) => a.ptr() == b.ptr() || a.slice == b.slice,
+            (a, b) => a.is_none() && b.is_none(),
+        }
+    }
+}
+
+impl Eq for ByteStr {}
+
+impl Ord for ByteStr {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        match (&self.0, &other.0) {
+            (Some(a), Some(b)) => a.slice.cmp(&b.slice),
+            (a, b) => a.is_some().cmp(&b.is_some()),
+        }
+    }
+}
+
+impl PartialOrd for ByteStr {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -116,11 +147,12 @@ mod tests {
     #[test]
     fn strings_are_ordered_and_hashed_as_their_bytes() {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let cases: [&[u8]; 4] = [b"", b"\0", b"a", b"ab"];
+        let cases: [&[u8]; 5] = [b"", b"\0", b"a", b"ab", b"b"];
         for a in cases {
             assert_eq!(hasher.hash_one(ByteStr::from(a)), hasher.hash_one(a));
             for b in cases {
                 assert_eq!(ByteStr::from(a).cmp(&ByteStr::from(b)), a.cmp(b));
+                assert_eq!(ByteStr::from(a) == ByteStr::from(b), a == b);
             }
         }
     }

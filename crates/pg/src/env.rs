@@ -387,7 +387,7 @@ impl PgConfig {
     /// How long a PG's log may grow (Ceph: `PG::get_target_pg_log_entries`). Unlike in Ceph, its share is one of memory: entries
     /// with long names count as more than one.
     pub(crate) fn pg_log_entries(&self, mean_name_len: usize) -> usize {
-        const USUAL_NAME_MAX: usize = 80;
+        const USUAL_NAME_MAX: usize = 120;
         let bytes = |name_len| size_of::<types::LogEntry>() + name_len;
         let share = (self.target_pg_log_entries_per_osd / self.pgs.max(1)).saturating_mul(bytes(USUAL_NAME_MAX))
             / bytes(mean_name_len.max(USUAL_NAME_MAX));
@@ -407,8 +407,8 @@ mod tests {
 
     #[test]
     fn logs_with_long_names_are_shorter_if_they_would_exceed_their_share_of_memory() {
-        let entries = |pgs| [0, 80, 400, 2000].map(|len| PgConfig::new(&Config::daemon(), pgs).pg_log_entries(len));
-        assert_eq!(entries(100), [3000, 3000, 1481, 419]);
+        let entries = |pgs| [0, 120, 400, 2000].map(|len| PgConfig::new(&Config::daemon(), pgs).pg_log_entries(len));
+        assert_eq!(entries(100), [3000, 3000, 1581, 427]);
         assert_eq!(entries(1), [10_000; 4]);
     }
 

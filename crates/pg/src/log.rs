@@ -563,7 +563,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_small() {
-        assert!(size_of::<LogEntry>() <= 240, "{} bytes an entry", size_of::<LogEntry>());
+        assert!(size_of::<LogEntry>() <= 192, "{} bytes an entry", size_of::<LogEntry>());
     }
 
     fn keys(changes: &LogChanges) -> (Vec<u64>, Vec<u64>, usize) {

@@ -24,6 +24,13 @@ pub struct MissingLoc {
 struct Needed {
     item: MissingItem,
     locations: SortedSet<OsdId>,
+    /// Few objects have any.
+    failures: Option<Box<Failures>>,
+}
+
+/// What attempts to read an object have shown.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Failures {
     /// Copies that turned out not to hold it.
     ruled_out: SortedSet<OsdId>,
     /// Copies that can be read, but have a flaw such as a wrong digest. They are the last resort, in this order.
@@ -35,6 +42,17 @@ struct Needed {
 impl Needed {
     fn is_unfound(&self) -> bool {
         !self.item.is_delete && self.locations.is_empty()
+    }
+
+    fn failures(&self) -> &Failures {
+        const NONE: &Failures =
+            &Failures { ruled_out: SortedSet::new(), doubtful: Vec::new(), revert_if_unfound: false };
+        self.failures.as_deref().unwrap_or(NONE)
+    }
+
+    /// Returns whether a revert was wanted.
+    fn cancel_revert(&mut self) -> bool {
+        self.failures.as_mut().is_some_and(|failures| std::mem::take(&mut failures.revert_if_unfound))
     }
 }
 
@@ -110,8 +128,8 @@ impl MissingLoc {
             return false;
         }
         let mut found = false;
-        for (soid, object) in self.objects.iter_mut().filter(|(_, o)| o.is_unfound() && !o.ruled_out.contains(&osd)) {
-            if may_hold(soid, object.item.need) {
+        for (soid, object) in self.objects.iter_mut().filter(|(_, object)| object.is_unfound()) {
+            if !object.failures().ruled_out.contains(&osd) && may_hold(soid, object.item.need) {
                 found |= self.counts.change(object, |object| object.locations.insert(osd));
             }
         }
@@ -123,7 +141,9 @@ impl MissingLoc {
         if self.counts.by_locations.keys().flatten().any(|osd| gone(*osd)) {
             for object in self.objects.values_mut() {
                 self.counts.change(object, |object| object.locations.retain(|osd| !gone(*osd)));
-                object.revert_if_unfound &= !object.is_unfound();
+                if object.is_unfound() {
+                    object.cancel_revert();
+                }
             }
         }
     }
@@ -132,45 +152,49 @@ impl MissingLoc {
     pub fn add_location(&mut self, soid: &HObject, osd: OsdId) {
         if let Some(object) = self.objects.get_mut(soid) {
             self.counts.change(object, |object| object.locations.insert(osd));
-            object.revert_if_unfound = false;
+            object.cancel_revert();
         }
     }
 
     /// Makes the copies that were ruled out sources again, if they can be asked. Whether there are any.
     pub fn retry_before_revert(&mut self, soid: &HObject, can_ask: impl Fn(OsdId) -> bool) -> bool {
         let Some(object) = self.objects.get_mut(soid) else { return false };
-        self.counts.change(object, |o| o.locations.extend(o.ruled_out.iter().copied().filter(|osd| can_ask(*osd))));
-        object.revert_if_unfound = !object.is_unfound();
-        object.revert_if_unfound
+        let sources: Vec<OsdId> = object.failures().ruled_out.iter().copied().filter(|osd| can_ask(*osd)).collect();
+        self.counts.change(object, |object| object.locations.extend(sources));
+        let has_sources = !object.is_unfound();
+        object.failures.get_or_insert_default().revert_if_unfound = has_sources;
+        has_sources
     }
 
     /// Whether all of these have failed again.
     pub fn take_due_revert(&mut self, soid: &HObject) -> bool {
-        self.objects.get_mut(soid).is_some_and(|o| o.is_unfound() && std::mem::take(&mut o.revert_if_unfound))
+        self.objects.get_mut(soid).is_some_and(|o| o.is_unfound() && o.cancel_revert())
     }
 
     /// A copy turned out not to hold the object.
     pub fn remove_location(&mut self, soid: &HObject, osd: OsdId) {
         if let Some(object) = self.objects.get_mut(soid) {
             self.counts.change(object, |object| object.locations.remove(&osd));
-            object.ruled_out.insert(osd);
+            object.failures.get_or_insert_default().ruled_out.insert(osd);
         }
     }
 
     /// A copy turned out to have a flaw. One that `is_usable` in spite of that is preferred to those that are not.
     pub fn doubt_location(&mut self, soid: &HObject, osd: OsdId, is_usable: bool) {
-        if let Some(Needed { doubtful, .. }) = self.objects.get_mut(soid) {
+        if let Some(object) = self.objects.get_mut(soid) {
+            let doubtful = &mut object.failures.get_or_insert_default().doubtful;
             doubtful.insert(if is_usable { 0 } else { doubtful.len() }, osd);
         }
     }
 
     pub fn is_doubtful(&self, soid: &HObject, osd: OsdId) -> bool {
-        self.objects.get(soid).is_some_and(|object| object.doubtful.contains(&osd))
+        self.objects.get(soid).is_some_and(|object| object.failures().doubtful.contains(&osd))
     }
 
     /// The locations, except for `whoami`, from which to pull an object: those without a known flaw, or else the best other one.
     pub fn best_locations(&self, soid: &HObject, whoami: OsdId) -> Vec<OsdId> {
-        let Some(Needed { locations, doubtful, .. }) = self.objects.get(soid) else { return Vec::new() };
+        let Some(object) = self.objects.get(soid) else { return Vec::new() };
+        let (locations, doubtful) = (&object.locations, &object.failures().doubtful);
         let mut best: Vec<OsdId> =
             locations.iter().copied().filter(|o| *o != whoami && !doubtful.contains(o)).collect();
         if best.is_empty() {
@@ -217,7 +241,7 @@ impl MissingLoc {
     }
 
     pub fn is_ruled_out(&self, soid: &HObject, osd: OsdId) -> bool {
-        self.objects.get(soid).is_some_and(|object| object.ruled_out.contains(&osd))
+        self.objects.get(soid).is_some_and(|object| object.failures().ruled_out.contains(&osd))
     }
 
     pub fn is_unfound(&self, soid: &HObject) -> bool {

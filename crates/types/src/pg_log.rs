@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
+use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
 
 use crate::framed::framed;
 use crate::hobject::HObject;
@@ -75,12 +75,17 @@ pub struct ObjectModDesc {
     pub rollback_info_completed: bool,
     /// The version that is written, which readers must know.
     pub max_required_version: u8,
-    pub ops: Vec<u8>,
+    pub ops: ByteStr,
 }
 
 impl Default for ObjectModDesc {
     fn default() -> Self {
-        Self { can_local_rollback: true, rollback_info_completed: false, max_required_version: 1, ops: Vec::new() }
+        Self {
+            can_local_rollback: true,
+            rollback_info_completed: false,
+            max_required_version: 1,
+            ops: ByteStr::default(),
+        }
     }
 }
 
@@ -96,7 +101,7 @@ impl Encode for ObjectModDesc {
         e.versioned(self.max_required_version, self.max_required_version, |e| {
             e.bool(self.can_local_rollback);
             e.bool(self.rollback_info_completed);
-            e.blob(&self.ops);
+            e.put(&self.ops);
         });
     }
 }
@@ -109,7 +114,7 @@ impl Decode for ObjectModDesc {
                 can_local_rollback: d.bool()?,
                 rollback_info_completed: d.bool()?,
                 max_required_version: v.min(2), // later versions are compatible with 2
-                ops: d.blob()?.to_vec(),
+                ops: d.get()?,
             })
         })
     }

@@ -179,7 +179,7 @@ fn a_log_with_long_names_takes_no_more_memory() {
     let mut c = settled(2);
     (c.cfg.target_pg_log_entries_per_osd, c.cfg.min_pg_log_entries, c.cfg.pg_log_trim_min) = (100, 1, 1);
     (c.cfg.max_pg_log_entries, c.cfg.pg_log_dups_tracked) = (1000, 1);
-    let bytes = [80, 1000].map(|len| {
+    let bytes = [120, 1000].map(|len| {
         (0..200).for_each(|n| write(&mut c, &format!("{n:len$}")));
         [0, 1].map(|osd| c.pg(osd).unwrap().log_bytes())
     });
@@ -240,7 +240,7 @@ fn unfound_objects_are_given_up_many_at_a_time() {
     });
     c.settle();
     let primary = c.leader();
-    assert!(c.pg(primary).unwrap().missing_bytes() > 300 * 3 * 200);
+    assert!(c.pg(primary).unwrap().missing_bytes() > 300 * 3 * 150);
     c.with_pg(primary, |pg, env| assert!(pg.mark_unfound_lost(env, pg::Lost::Revert).unwrap().contains("300")));
     assert_eq!(c.net.iter().filter(|(.., msg)| matches!(msg.body, Body::MOSDRepOp(_))).count(), 2);
     c.settle();
