@@ -246,7 +246,7 @@ impl Committer {
 
     /// Takes the next batch from the queue.
     fn take(&self, queue: &mut Queue) -> Vec<Queued> {
-        let max = BATCH_MAX.min(self.shared.record_max());
+        let max = BATCH_MAX.min(self.shared.batch_max());
         let mut bytes = 0;
         let mut batch = Vec::new();
         while let Some(item) = queue.items.front().filter(|_| batch.len() < queue.ready) {
@@ -467,34 +467,39 @@ impl Committer {
     pub fn step(&self) -> Result<Committed, String> {
         let mut done = Committed { tokens: std::mem::take(&mut locked(&self.unreported)) };
         self.release();
-        loop {
-            if let Some(why) = self.shared.failed.get() {
-                return Err(why.clone());
-            }
-            let batch = self.take(&mut locked(&self.queue));
-            if batch.is_empty() {
-                return Ok(done);
-            }
-            while self.log_would_grow(&batch) || !self.has_space(&batch) {
-                if self.checkpoint()? {
-                    continue;
-                }
-                if self.has_space(&batch) {
-                    break;
-                } else {
-                    return Err(self.fail("the log is full", "nothing in it can be checkpointed"));
-                }
-            }
-            let deferred = self.commit(batch, &mut |c| done.tokens.extend(c.tokens))?;
-            if self.is_worth_writing(deferred) {
-                self.write_deferred()?;
-            }
-            if self.shared.options.discard {
-                self.shared.freeze_if_much_was_deleted();
-            }
-            while self.checkpoint()? {}
-            self.shared.discard_all(&|| false);
+        while self.commit_next(&mut done.tokens)? {}
+        Ok(done)
+    }
+
+    /// The same for the next batch that is released, whose tokens it adds; `false` if there is none.
+    pub fn commit_next(&self, tokens: &mut Vec<u64>) -> Result<bool, String> {
+        if let Some(why) = self.shared.failed.get() {
+            return Err(why.clone());
         }
+        let batch = self.take(&mut locked(&self.queue));
+        if batch.is_empty() {
+            return Ok(false);
+        }
+        while self.log_would_grow(&batch) || !self.has_space(&batch) {
+            if self.checkpoint()? {
+                continue;
+            }
+            if self.has_space(&batch) {
+                break;
+            } else {
+                return Err(self.fail("the log is full", "nothing in it can be checkpointed"));
+            }
+        }
+        let deferred = self.commit(batch, &mut |c| tokens.extend(c.tokens))?;
+        if self.is_worth_writing(deferred) {
+            self.write_deferred()?;
+        }
+        if self.shared.options.discard {
+            self.shared.freeze_if_much_was_deleted();
+        }
+        while self.checkpoint()? {}
+        self.shared.discard_all(&|| false);
+        Ok(true)
     }
 
     /// Checkpoints everything. The queue must be empty.

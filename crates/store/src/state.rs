@@ -267,9 +267,19 @@ impl Shared {
     /// The usable size of the log: if the file system is low on space, no more than the file already has.
     pub fn log_bytes(&self) -> u64 {
         match self.is_low_on_space() {
-            true => self.devices.wal.len().clamp(LOG_MIN.min(self.wal_ring), self.wal_ring),
+            true => self.log_bytes_if_low(),
             false => self.wal_ring,
         }
+    }
+
+    fn log_bytes_if_low(&self) -> u64 {
+        self.devices.wal.len().clamp(LOG_MIN.min(self.wal_ring), self.wal_ring)
+    }
+
+    /// The maximum size of a batch of several records. It does not rise when the file system has space again: a log that has
+    /// gone round early has no room for more until the next checkpoint, which may need the first record of the batch.
+    pub fn batch_max(&self) -> usize {
+        (self.log_bytes_if_low() / RECORDS_PER_LOG) as usize
     }
 
     /// The active overlay is frozen when its transactions take this much in the log.

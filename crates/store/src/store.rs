@@ -690,6 +690,29 @@ mod tests {
     }
 
     #[test]
+    fn a_log_that_has_just_gone_round_early_takes_many_writes_when_the_file_system_has_space_again() {
+        for low_for in 25..40 {
+            let (coll, (disk, space)) = (Coll::Meta, SimDisk::within(1 << 30));
+            let superblock = Superblock { size: 1 << 30, wal_ring: 64 << 20, ..empty_store().1 };
+            space.set_used_by_others(960 << 20);
+            let store = Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap();
+            store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }] }).unwrap();
+            let data = Bytes::from(vec![7; 16 << 10]);
+            let write = |n: u32| TxOp::Write { coll, oid: object(n % 8), off: 0, data: data.clone(), fadvise: 0 };
+            let submit =
+                |count| (0..count).for_each(|n| store.submit(0, &Transaction { ops: vec![write(n)] }).unwrap());
+            submit(8);
+            for _ in 0..low_for {
+                submit(35);
+                store.committer.commit_next(&mut Vec::new()).unwrap();
+            }
+            space.set_used_by_others(0);
+            submit(256);
+            store.commit_step().unwrap_or_else(|e| panic!("low for {low_for} batches: {e}"));
+        }
+    }
+
+    #[test]
     fn small_writes_share_a_buffer_although_transactions_between_them_are_refused() {
         let (coll, (_, _, store)) = (Coll::Meta, empty_store());
         let submit = |op| store.submit(0, &Transaction { ops: vec![op] });
