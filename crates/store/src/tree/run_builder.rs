@@ -5,9 +5,12 @@ use std::sync::Arc;
 use super::cells::CELL;
 use super::room::MERGE_MIN;
 use super::segment::{Builder, Segment};
-use super::version::{Run, Slice};
+use super::version::{Older, Run, Slice};
 use super::writer::Writer;
 use crate::kv::KvError;
+
+/// Rows from this size on count in [`Run::removes_large`].
+const LARGE_ROW: u64 = 4096;
 
 #[derive(Default)]
 pub struct RunBuilder {
@@ -38,6 +41,13 @@ impl RunBuilder {
         let len = self.segment.len_with(key, value);
         self.len_max = writer.room_for_segment(len);
         Ok(len <= self.len_max)
+    }
+
+    /// Counts what the removal of a key will free; `false` if no older run has it.
+    pub fn count_removal(&mut self, older: &mut Older, key: &[u8]) -> Result<bool, KvError> {
+        let bytes = older.row_bytes(key)?;
+        self.run.removes_large += bytes.filter(|bytes| *bytes >= LARGE_ROW).unwrap_or(0);
+        Ok(bytes.is_some())
     }
 
     /// Adds a row even if there seems to be no space: a checkpoint cannot leave any out.

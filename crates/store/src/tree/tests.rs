@@ -481,6 +481,27 @@ fn a_merge_that_waits_for_a_row_goes_on_when_that_is_removed() {
 }
 
 #[test]
+fn a_full_disk_gets_back_the_space_of_a_few_large_rows_among_many_small_ones() {
+    for is_dropped in [false, true] {
+        let (mut rng, mut model) = (Rng(3), Model::new());
+        let base = TreeBase::open(SimDisk::new().kv, 10_000).unwrap();
+        let (mut all, mut removal) = (random_rows(&mut rng, &mut model, 20_000, 0), Overlay::default());
+        for id in 1..=100 {
+            let value: Vec<u8> = (0..50_000).map(|_| rng.below(256) as u8).collect();
+            all.set(Table::Omap, &crate::key::numbered(id, b"key"), Some(&value));
+            match is_dropped {
+                true => removal.drop_numbered(Table::Omap, id),
+                false => removal.set(Table::Omap, &crate::key::numbered(id, b"key"), None),
+            }
+        }
+        [all, removal].iter().for_each(|changes| base.apply(changes, Mark::first()).unwrap());
+        while base.tidy(Some(0)).unwrap() {}
+        base.refresh().unwrap();
+        assert!(rows(&base) == model && base.visible().version.bytes() < 2 << 20);
+    }
+}
+
+#[test]
 fn a_bad_sector_in_the_first_pages_keeps_no_tree_closed() {
     let disk = SimDisk::new();
     let open = || TreeBase::open(disk.kv.clone(), 10_000);

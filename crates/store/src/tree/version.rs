@@ -61,6 +61,8 @@ pub enum Phase {
 pub struct Run {
     pub phase: Phase,
     pub slices: Vec<Slice>,
+    /// About how many bytes the large rows have that it removes from older runs. It is not stored.
+    pub removes_large: u64,
 }
 
 impl Run {
@@ -175,12 +177,12 @@ impl Version {
     /// About how many bytes the rows have that `run` removes.
     pub fn removed_by(&self, run: &Run) -> u64 {
         let (bytes, rows) = self.runs.iter().fold((0, 0), |(b, n), run| (b + run.bytes(), n + run.counts().0));
-        bytes / rows.max(1) * run.counts().1
+        (bytes / rows.max(1) * run.counts().1).max(run.removes_large.min(bytes))
     }
 
     fn start_merge(&mut self, group: Range<usize>) {
         self.runs[group.clone()].iter_mut().for_each(|run| run.phase = Phase::Merging);
-        self.runs.insert(group.end, Run { phase: Phase::Growing, slices: Vec::new() });
+        self.runs.insert(group.end, Run { phase: Phase::Growing, ..Run::default() });
     }
 
     /// The oldest runs, if a third of the oldest one's rows may have been removed by the others.
@@ -291,7 +293,8 @@ impl<'a> Older<'a> {
         Self { storage, version, first, at }
     }
 
-    pub fn may_have(&mut self, key: &[u8]) -> Result<bool, KvError> {
+    /// If they may have the key: the average size of the rows in its segment.
+    pub fn row_bytes(&mut self, key: &[u8]) -> Result<Option<u64>, KvError> {
         let probe = Probe::of(key);
         for (run, at) in self.version.runs[self.first.min(self.version.runs.len())..].iter().zip(&mut self.at) {
             let is_before = |slice: &Slice| *slice.segment.described.last < *key;
@@ -301,10 +304,11 @@ impl<'a> Older<'a> {
             if let Some(slice) = run.slices.get(*at).filter(|slice| slice.has(key))
                 && slice.segment.may_contain(self.storage, &probe, Wait::Yes)?
             {
-                return Ok(true);
+                let Description { bytes, counts, .. } = slice.segment.described;
+                return Ok(Some(u64::from(bytes / counts.rows.max(1))));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 }
 
@@ -404,7 +408,7 @@ fn decode_run(d: &mut Decoder, is_counted: bool) -> Result<Run, DecodeError> {
         let after = (!after.is_empty()).then(|| after.to_vec().into());
         Ok(Slice { segment: Arc::new(Segment::new(blob, described)), after })
     };
-    Ok(Run { phase, slices: (0..n).map(slice).collect::<Result<_, DecodeError>>()? })
+    Ok(Run { phase, slices: (0..n).map(slice).collect::<Result<_, DecodeError>>()?, removes_large: 0 })
 }
 
 #[cfg(test)]
@@ -417,7 +421,7 @@ mod tests {
             let bytes = size * SMALL as u32 / 10;
             let described = Description { bytes, counts: Counts::default(), tail_crc: 0, last: (*b"key").into() };
             let segment = Arc::new(Segment::new(Blob { cell: 1, len: bytes.into() }, described));
-            Run { phase: Phase::Complete, slices: vec![Slice { segment, after: None }] }
+            Run { slices: vec![Slice { segment, after: None }], ..Run::default() }
         };
         Version { runs: sizes.iter().map(run).collect(), ..Version::default() }
     }

@@ -165,17 +165,17 @@ impl Writer {
                 key.extend_from_slice(row);
                 while let Some(next) = gone.take_if(|next| *next <= key) {
                     if next < key {
-                        self.push_removal(&mut run, &next, &mut dropped)?;
+                        self.push_removal(&mut run, &next, &mut older, &mut dropped)?;
                     }
                     gone = dropped.next()?;
                 }
                 // Much is removed soon after it was written, log entries above all.
-                if value.is_some() || !self.reads_old_rows || older.may_have(&key)? {
+                if value.is_some() || !self.reads_old_rows || run.count_removal(&mut older, &key)? {
                     run.push(self, &key, value)?;
                 }
             }
             while let Some(next) = gone {
-                self.push_removal(&mut run, &next, &mut dropped)?;
+                self.push_removal(&mut run, &next, &mut older, &mut dropped)?;
                 gone = dropped.next()?;
             }
             left_out.extend(dropped.left_out());
@@ -200,7 +200,14 @@ impl Writer {
     }
 
     /// Marks a row of a dropped number as removed.
-    fn push_removal(&mut self, run: &mut RunBuilder, key: &[u8], dropped: &mut Dropped) -> Result<(), KvError> {
+    fn push_removal(
+        &mut self,
+        run: &mut RunBuilder,
+        key: &[u8],
+        older: &mut Older,
+        dropped: &mut Dropped,
+    ) -> Result<(), KvError> {
+        run.count_removal(older, key)?;
         run.push(self, key, None)?;
         dropped.limit_to(run.room_left() / 2);
         Ok(())
@@ -223,7 +230,9 @@ impl Writer {
                 break true;
             }
             // If nothing older has the key, nobody must be told that it was removed.
-            if !current.is_dropped(rows.key()) && (rows.value().is_some() || older.may_have(rows.key())?) {
+            if !current.is_dropped(rows.key())
+                && (rows.value().is_some() || run.count_removal(&mut older, rows.key())?)
+            {
                 let len = rows.key().len() + rows.value().map_or(0, <[u8]>::len);
                 if len <= room && run.try_push(self, rows.key(), rows.value())? {
                     room = (room - len).min(run.room_left());
@@ -243,7 +252,9 @@ impl Writer {
         if !is_complete && last.is_empty() {
             return Ok(None);
         }
-        version.runs[growing].slices.extend(run.finish(self)?.slices);
+        let merged = run.finish(self)?;
+        version.runs[growing].removes_large += merged.removes_large;
+        version.runs[growing].slices.extend(merged.slices);
         let inputs = version.runs.drain(first..growing).collect::<Vec<_>>();
         if is_complete {
             self.retire(inputs.into_iter().flat_map(|run| run.slices));
