@@ -126,6 +126,7 @@ fn mgr_start(c: &mut Cmd) -> CmdResult {
     if c.mon.mgr_stopped.take().is_some() {
         if c.mon.log.is_leading() {
             c.mon.mgr.start();
+            c.mon.mgr_new_map(c.cx);
             c.mon.announce_mgr(c.cx);
         }
         c.mon.say_hello(c.cx);

@@ -352,6 +352,15 @@ fn a_manager_is_down_after_its_grace() {
 }
 
 #[test]
+fn a_manager_that_starts_again_takes_no_report_for_that_of_all_pgs() {
+    let mut c = with_pool(&[]);
+    c.tell(r#"{"prefix":"mgr stop here"}"#);
+    c.tell(r#"{"prefix":"mgr start here"}"#);
+    c.report(0, pg(pg_state::ACTIVE | pg_state::CLEAN, |_| ()));
+    assert_eq!(c.json(r#"{"prefix":"status","format":"json"}"#)["pgmap"]["num_pgs"], 8);
+}
+
+#[test]
 fn fewer_osds_than_replicas_are_a_warning() {
     let mut c = Cluster::with_osds(2);
     assert_eq!(c.check("TOO_FEW_OSDS"), no_lines("HEALTH_WARN", "OSD count 2 < osd_pool_default_size 3"));
