@@ -23,7 +23,7 @@ use crate::injected_bugs::{self, Bug};
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::replicated::bytes_to_come;
-use crate::space_needed::{WRITE_MIN, adds_metadata, space_for_info, space_for_push, space_needed};
+use crate::space_needed::{WRITE_MIN, adds_metadata, space_for_contents, space_for_info, space_for_push, space_needed};
 
 /// Replicas with less free space than this report it.
 const LOW_SPACE: u64 = 2 << 30;
@@ -123,7 +123,7 @@ impl PeerSpace {
     /// Counts a transaction for our own store, so that further writes and pushes are not admitted for the same space.
     pub(crate) fn submitted(&mut self, txn: &Transaction) {
         if self.local_free < LOW_SPACE {
-            self.take(txn.data_len() as u64);
+            self.take(space_for_contents(txn));
         }
     }
 
@@ -437,17 +437,20 @@ mod tests {
         let data = bytes::Bytes::from(vec![1; 4 << 20]);
         let pushes = vec![messages::PushOp { data: data.clone(), ..Default::default() }];
         let push = messages::MOSDPGPush { pushes, ..Default::default() };
-        let ops = vec![TxOp::Write { coll: Coll::Meta, oid: GHObject::min(), off: 0, data, fadvise: 0 }];
-        let mut space = PeerSpace::default();
-        let fits_with = |space: &mut PeerSpace, mib: u64| {
-            space.set_local(mib << 20, 1 << 40);
-            space.fits_push(&push, || 0)
-        };
-        assert!(fits_with(&mut space, 30));
-        space.submitted(&Transaction { ops });
-        assert!(!space.fits_push(&push, || 0) && !fits_with(&mut space, 30));
-        space.begin_input();
-        assert!(fits_with(&mut space, 30));
+        let (coll, oid) = (Coll::Meta, GHObject::min());
+        let omap = TxOp::OmapSet { coll, oid: oid.clone(), keys: [("key".into(), data.clone())].into() };
+        for op in [TxOp::Write { coll, oid, off: 0, data, fadvise: 0 }, omap] {
+            let mut space = PeerSpace::default();
+            let fits_with = |space: &mut PeerSpace, mib: u64| {
+                space.set_local(mib << 20, 1 << 40);
+                space.fits_push(&push, || 0)
+            };
+            assert!(fits_with(&mut space, 30));
+            space.submitted(&Transaction { ops: vec![op] });
+            assert!(!space.fits_push(&push, || 0) && !fits_with(&mut space, 30));
+            space.begin_input();
+            assert!(fits_with(&mut space, 30));
+        }
     }
 
     #[test]
@@ -532,6 +535,7 @@ mod tests {
         let fits = |first, size: u64, promised: u64| {
             let mut push = messages::PushOp { data: vec![0; 1 << 20].into(), ..Default::default() };
             (push.before_progress.first, push.after_progress.data_recovered_to) = (first, 1 << 20);
+            push.after_progress.omap_complete = true;
             push.recovery_info.size = size << 20;
             push.recovery_info.copy_subset.insert(0, size << 20);
             space.fits_push(&messages::MOSDPGPush { pushes: vec![push], ..Default::default() }, || promised << 20)
@@ -540,5 +544,18 @@ mod tests {
         assert!(fits(false, 4, 100), "it has begun");
         assert!(fits(true, 1, 100), "it is complete");
         assert!(fits(true, 100, 0), "it is the only one");
+    }
+
+    #[test]
+    fn on_a_nearly_full_disk_large_omaps_are_recovered_one_at_a_time() {
+        let mut push = messages::PushOp::default();
+        push.before_progress.first = true;
+        let (promised, m) = (bytes_to_come(&push), messages::MOSDPGPush { pushes: vec![push], ..Default::default() });
+        let fits = |mib: u64, promised| {
+            let mut space = PeerSpace::default();
+            space.set_local(mib << 20, 1 << 40);
+            space.fits_push(&m, || promised)
+        };
+        assert!(fits(400, 0) && !fits(400, promised) && fits(4000, promised));
     }
 }

@@ -69,6 +69,18 @@ pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction
     sum + large(removals, SMALL_REMOVAL) + large(metadata, SMALL_METADATA) + 2 * kept
 }
 
+/// The space for the data, omaps and attributes that a transaction carries, without a PG's own records.
+pub(crate) fn space_for_contents(txn: &Transaction) -> u64 {
+    let each = |op: &TxOp| match op {
+        TxOp::OmapSet { oid, keys, .. } if !oid.is_pgmeta() => pairs_bytes(keys),
+        TxOp::SetAttrs { attrs, .. } => pairs_bytes(attrs),
+        TxOp::OmapSetHeader { header, .. } => header.len() as u64,
+        _ => 0,
+    };
+    let metadata: u64 = txn.ops.iter().map(each).sum();
+    txn.data_len() as u64 + if metadata > SMALL_METADATA { 2 * metadata } else { metadata }
+}
+
 /// The space for a write that changes only an object's info, if that is more than the reserve has for it.
 pub(crate) fn space_for_info(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> Option<u64> {
     let kept = attrs_bytes(store, coll, oid, |_| true) + header_bytes(store, coll, oid);

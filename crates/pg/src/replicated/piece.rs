@@ -454,11 +454,13 @@ impl PgCopy {
     }
 }
 
-/// How much data the pieces after this one have at most.
+/// How much the pieces after this one have: at most so much data, and a guess for an omap, whose size only the sender knows.
 pub(crate) fn bytes_to_come(push: &PushOp) -> u64 {
+    const LARGE_OMAP: u64 = 1 << 30;
+    let omap = if push.after_progress.omap_complete { 0 } else { LARGE_OMAP };
     let (from, info) = (push.after_progress.data_recovered_to, &push.recovery_info);
     let later = |(off, len): (u64, u64)| off.saturating_add(len).min(info.size).saturating_sub(off.max(from));
-    info.copy_subset.iter().map(later).fold(0, u64::saturating_add)
+    info.copy_subset.iter().map(later).fold(omap, u64::saturating_add)
 }
 
 /// Whether the object's info and snapset can be decoded.
