@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use messages::{BackoffOp, Body, MOSDOp, MOSDOpReply, Message};
 use node::{ConnId, Level, Now, Peer};
+use osdmap::OsdMap;
 use types::errno::{EIO, ENOSPC, ESHUTDOWN};
 use types::{EVersion, EntityAddrVec, EntityName, HObject, LogEntry, OsdReqId, features, op, osd_flag};
 
@@ -66,7 +67,7 @@ pub(crate) struct ClientOp {
 }
 
 impl ClientOp {
-    fn is_watch(&self) -> bool {
+    pub fn is_watch(&self) -> bool {
         self.msg.ops.iter().any(|op| op.op == types::osd_op::op::WATCH)
     }
 
@@ -115,6 +116,10 @@ impl ClientOp {
     /// Whether it wants an error rather than to wait when there is no space, or frees space.
     pub fn tries_when_full(&self) -> bool {
         self.msg.flags & (osd_flag::FULL_TRY | osd_flag::FULL_FORCE) != 0
+    }
+
+    pub fn is_blocklisted(&self, map: &OsdMap) -> bool {
+        map.is_blocklisted_any(&self.session.peer.addrs)
     }
 
     fn knows_backoff(&self) -> bool {
@@ -774,7 +779,7 @@ impl PgCopy {
             op.delayed(env.now, "op must wait for map");
             self.waiting.for_map.push(op);
             None
-        } else if self.map.is_blocklisted_any(&op.session.peer.addrs) {
+        } else if op.is_blocklisted(&self.map) {
             // As in Ceph, missing capabilities are reported first.
             match self.lacks_caps(env.cfg, &op) {
                 Some(needs) => self.refuse(env, op, &needs),

@@ -19,8 +19,9 @@ use std::time::Duration;
 
 use messages::{MOSDPGLease, MOSDPGLeaseAck};
 use sorted::{SortedMap, SortedSet};
-use types::{EVersion, OsdId, PgHistory, PgLease, PgLeaseAck, Timespan};
+use types::{EVersion, Epoch, OsdId, PgHistory, PgLease, PgLeaseAck, Timespan};
 
+use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::{ClockDelta, Env};
 use crate::injected_bugs::{self, Bug};
@@ -54,6 +55,8 @@ pub(crate) struct Leases {
     prior_dead: SortedSet<OsdId>,
     /// On a replica: when we last asked the primary for permission to serve reads.
     pub asked_at: Duration,
+    /// On a replica: the last epoch in which the blocklist changed. A permission from before it does not count.
+    blocklist_epoch: Epoch,
     /// We have announced that we stop serving: others do not wait for our leases.
     resigned: bool,
     renew_at: Option<Duration>,
@@ -208,6 +211,12 @@ impl Leases {
         }
     }
 
+    /// A replica serves no reads until its primary has this map too, and has sent all writes that it took from the clients that
+    /// are shut out now. Otherwise their successors could read data that then changes. (Unlike Ceph.)
+    pub fn blocklist_changed(&mut self, epoch: Epoch) {
+        (self.readable_until, self.blocklist_epoch) = (Duration::ZERO, epoch);
+    }
+
     /// A member acknowledged a lease (in terms of our clock). Whether we may serve for longer now.
     pub fn acknowledged(&mut self, whoami: OsdId, from: OsdId, ack: &PgLeaseAck) -> bool {
         let until = ack.readable_until_ub.to_duration();
@@ -297,7 +306,9 @@ impl Primary {
 
     /// Sends a member the lease, with the permission to serve reads if we serve them ourselves.
     fn send_lease(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
-        let serves = self.serves(pg) && pg.readable(env.now.mono) != Readable::Wait;
+        let is_shut_out = |op: &ClientOp| op.access.write && op.is_blocklisted(&pg.map);
+        let has_late_write = self.repops.ops().chain(pg.reads.ops()).any(is_shut_out);
+        let serves = self.serves(pg) && pg.readable(env.now.mono) != Readable::Wait && !has_late_write;
         let committed_to = if serves && pg.is_acting(osd) { pg.last_update_ondisk } else { EVersion::ZERO };
         let (epoch, spgid, lease) = (pg.map.epoch, pg.id, pg.leases.lease());
         env.send_osd(osd, MOSDPGLease { epoch, spgid, lease, committed_to });
@@ -343,7 +354,7 @@ impl Replica {
             return;
         }
         pg.take_lease(env, from, &m.lease);
-        if !m.committed_to.is_zero() {
+        if !m.committed_to.is_zero() && m.epoch >= pg.leases.blocklist_epoch {
             pg.leases.permitted(&m.lease, clock_of(env, from));
             pg.last_update_ondisk = pg.last_update_ondisk.max(m.committed_to);
         }

@@ -35,6 +35,8 @@ impl Pg {
         } else if let Role::Primary(p) = &mut self.role {
             p.advance_map(&mut self.pg, env, &pool_before);
             p.refresh_space_reports(&mut self.pg, env, &last);
+        } else if last.blocklist != self.pg.map.blocklist {
+            self.pg.leases.blocklist_changed(self.pg.map.epoch);
         }
         // A new OSD that gets the number of a removed one must not pass for a survivor of its intervals.
         self.pg.dirty.big |= self.pg.past.remove_members(|osd| !env.map.exists(osd));
@@ -68,6 +70,8 @@ impl Pg {
             self.peer_message(env, from, msg);
         }
         self.pg.requeue_waiting_for_map();
+        // They could still wait when their entry has expired.
+        self.pg.waiting.requeue_where(|op| op.is_blocklisted(&self.pg.map));
         self.run_ready(env);
         self.finish(env);
     }
@@ -163,9 +167,9 @@ impl Primary {
             Phase::Active(_) => {
                 self.active_map_activated(pg, env);
                 let map = pg.map.clone();
-                self.interrupt_copies(pg, env, |op| map.is_blocklisted_any(&op.session.peer.addrs));
+                self.interrupt_copies(pg, env, |op| op.is_blocklisted(&map));
                 // The writes of a lock's next owner would wait behind a rollback of the former one.
-                pg.requeue_for_clones(|op| map.is_blocklisted_any(&op.session.peer.addrs));
+                pg.requeue_for_clones(|op| op.is_blocklisted(&map));
                 self.drop_shut_out_watches(pg, env);
             }
             Phase::Reset | Phase::WaitActingChange => (),

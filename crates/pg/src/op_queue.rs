@@ -46,6 +46,15 @@ impl OpQueue {
         self.0.remove(self.0.iter().position(|op| op.reqid == reqid)?)
     }
 
+    pub fn take_where(&mut self, which: impl Fn(&ClientOp) -> bool) -> Self {
+        if !self.0.iter().any(&which) {
+            return Self::default();
+        }
+        let taken;
+        (taken, self.0) = std::mem::take(&mut self.0).into_iter().partition(which);
+        Self(taken)
+    }
+
     /// Moves all ops of another queue into this one.
     pub fn append(&mut self, other: &mut Self) {
         let ends = self.0.back().zip(other.0.front());

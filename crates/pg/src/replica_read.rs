@@ -9,6 +9,7 @@
 //! | it may be stale, so the primary serves it | how we know |
 //! |---|---|
 //! | others may lead the PG by now | no lease: it ended, or the primary has none or may not serve yet itself |
+//! | the primary may still carry out a write of a client that is blocklisted | no lease since the map that says so |
 //! | a write has not reached all members, or we have not heard that it has | `last_update_ondisk` |
 //! | the object is to be recovered, or was and is not in the store yet | `missing`, `recovered` |
 //! | it was written while we read | the log |

@@ -116,6 +116,12 @@ impl Waiting {
         self.for_lock.entry(head).or_default().push(op);
     }
 
+    /// Tries these ops again, whatever they wait for, unless that is a commit.
+    pub fn requeue_where(&mut self, which: impl Fn(&ClientOp) -> bool) {
+        let mut found: OpQueue = self.queues_mut().flat_map(|ops| ops.take_where(&which)).collect();
+        self.ready.append(&mut found);
+    }
+
     /// A clone of this head that such an op waits for.
     pub fn clone_awaited(&self, head: &HObject, by: impl Fn(&ClientOp) -> bool) -> Option<&HObject> {
         let mut clones = self.for_object.iter().filter(|(soid, _)| !soid.is_head() && soid.head() == *head);

@@ -350,8 +350,12 @@ impl Primary {
         }
         if let Some(mut op) = repop.op {
             self.unlock(pg, &mut op);
+            let watches_too_late = op.is_watch() && op.is_blocklisted(&pg.map);
             if let Some(reply) = repop.reply {
                 pg.reply(env, *op, *reply);
+            }
+            if watches_too_late {
+                self.drop_shut_out_watches(pg, env);
             }
         } else {
             self.reverts_committed(pg, env, before);
