@@ -21,7 +21,6 @@ use messages::{MOSDPGLease, MOSDPGLeaseAck};
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, Epoch, OsdId, PgHistory, PgLease, PgLeaseAck, Timespan};
 
-use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::{ClockDelta, Env};
 use crate::injected_bugs::{self, Bug};
@@ -306,8 +305,8 @@ impl Primary {
 
     /// Sends a member the lease, with the permission to serve reads if we serve them ourselves.
     fn send_lease(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
-        let is_shut_out = |op: &ClientOp| op.access.write && op.is_blocklisted(&pg.map);
-        let has_late_write = self.repops.ops().chain(pg.reads.ops()).any(is_shut_out);
+        // It may have been lost with a session, and be sent again after this.
+        let has_late_write = self.repops.ops().any(|op| op.is_blocklisted(&pg.map));
         let serves = self.serves(pg) && pg.readable(env.now.mono) != Readable::Wait && !has_late_write;
         let committed_to = if serves && pg.is_acting(osd) { pg.last_update_ondisk } else { EVersion::ZERO };
         let (epoch, spgid, lease) = (pg.map.epoch, pg.id, pg.leases.lease());

@@ -167,7 +167,7 @@ impl Primary {
             Phase::Active(_) => {
                 self.active_map_activated(pg, env);
                 let map = pg.map.clone();
-                self.interrupt_copies(pg, env, |op| op.is_blocklisted(&map));
+                self.interrupt_reads(pg, env, |op| op.is_blocklisted(&map));
                 // The writes of a lock's next owner would wait behind a rollback of the former one.
                 pg.requeue_for_clones(|op| op.is_blocklisted(&map));
                 self.drop_shut_out_watches(pg, env);

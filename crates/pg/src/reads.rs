@@ -63,11 +63,8 @@ impl Reads {
         copies.chain(std::mem::take(&mut self.ops).into_values().map(|p| p.op)).collect()
     }
 
-    /// Takes those of these ops that fetch an object, or will after their reads.
-    fn take_copies(&mut self, which: impl Fn(&ClientOp) -> bool) -> Vec<ClientOp> {
-        let is_copy = |o: &OsdOp| matches!(o.op, op::COPY_FROM | op::COPY_FROM2);
-        let will_fetch = |op: &ClientOp| op.copied.is_none() && op.msg.ops.iter().any(is_copy);
-        let reading = self.ops.extract_if(.., |_, read| will_fetch(&read.op) && which(&read.op));
+    fn take_where(&mut self, which: impl Fn(&ClientOp) -> bool) -> Vec<ClientOp> {
+        let reading = self.ops.extract_if(.., |_, read| which(&read.op));
         let fetching = self.copies.extract_if(.., |_, op| which(op));
         reading.map(|(_, read)| read.op).chain(fetching.map(|(_, op)| op)).collect()
     }
@@ -150,10 +147,16 @@ impl Role {
 }
 
 impl Primary {
-    /// Sends these ops, if they are fetching an object, back to the queue for their lock. A source can be unavailable for any
-    /// length of time, and nothing is written before all of it has arrived.
+    /// Interrupts those of these ops that fetch an object, or will after their reads. A source can be unavailable for any
+    /// length of time.
     pub(crate) fn interrupt_copies(&mut self, pg: &mut PgCopy, env: &Env, which: impl Fn(&ClientOp) -> bool) {
-        for op in pg.reads.take_copies(which) {
+        let is_copy = |o: &OsdOp| matches!(o.op, op::COPY_FROM | op::COPY_FROM2);
+        self.interrupt_reads(pg, env, |op| which(op) && op.copied.is_none() && op.msg.ops.iter().any(is_copy));
+    }
+
+    /// Sends these ops, if they are reading or fetching, back to the queue for their lock. They have written nothing yet.
+    pub(crate) fn interrupt_reads(&mut self, pg: &mut PgCopy, env: &Env, which: impl Fn(&ClientOp) -> bool) {
+        for op in pg.reads.take_where(which) {
             let head = op.head();
             self.wait_until_free(pg, env, ClientOp { prefetched: Prefetched::new(), copied: None, ..op });
             pg.waiting.requeue_for_lock(&head);

@@ -7,6 +7,7 @@ mod backoff_order;
 mod caps;
 mod cluster;
 mod compare;
+mod fencing;
 mod lookup_sweep;
 mod lost_sweep;
 mod memory;

@@ -103,7 +103,7 @@ pub struct Cluster {
     pub now: Duration,
     pub cfg: PgConfig,
     clocks: SortedMap<OsdId, ClockDelta>,
-    client: Arc<Session>,
+    pub client: Arc<Session>,
     last_tid: u64,
     sent: BTreeMap<u64, MOSDOp>,
     /// All messages to clients.
@@ -559,7 +559,7 @@ impl Cluster {
         self.deliver()
     }
 
-    fn take_maps(&mut self) -> bool {
+    pub fn take_maps(&mut self) -> bool {
         let mut any = false;
         for osd in self.hosts.keys().copied().collect::<Vec<_>>() {
             let mut moved = false;
