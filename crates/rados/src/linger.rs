@@ -180,6 +180,8 @@ impl Lingers {
                 *ping_at = Some(now.mono + PING_INTERVAL);
                 if !std::mem::replace(registered, true) {
                     self.done.push_back((linger.request, Reply::Watching(cookie)));
+                } else if step != Step::Ping {
+                    self.events.push_back(Event::WatchResumed { cookie });
                 }
             }
             (Kind::Watch { .. }, Step::Ping) => self.send(now, cookie, Step::Reconnect, to),
@@ -351,6 +353,27 @@ mod tests {
             lingers.maps_changed(NOW, &mut to);
             assert_eq!(sent(to.out).iter().filter(|(_, code)| *code == op::NOTIFY).count(), again);
         }
+    }
+
+    #[test]
+    fn the_owner_of_a_watch_is_told_that_it_was_interrupted() {
+        let (mut objecter, mut lingers, mut out) =
+            (Objecter::new(Endpoint::Public, 7, None), Lingers::default(), vec![]);
+        objecter.set_ready(&mut out);
+        objecter.advance(Arc::new(first_map(|_| ())), false, &mut out);
+        objecter.connected(ConnId(1), &peer(EntityName::osd(0)));
+        let mut to = Sender { objecter: &mut objecter, out: &mut out };
+        lingers.watch(NOW, 5, ObjectOp::new(1, "o"), Duration::from_secs(30), &mut to);
+        // The registration, two pings, and the reconnect.
+        for (result, events) in [(0, 0), (0, 0), (-errno::ETIMEDOUT, 0), (0, 1)] {
+            let (tid, reply) = (sent(to.out)[0].0, MOSDOpReply { result, retry_attempt: -1, ..Default::default() });
+            to.objecter.reply(ConnId(1), tid, reply, to.out);
+            let (id, reply) = to.objecter.take_done().expect("it is answered");
+            lingers.op_done(NOW, id, &reply, &mut to);
+            assert_eq!(lingers.events.len(), events);
+            lingers.wake(Now { mono: NOW.mono + PING_INTERVAL, ..NOW }, &mut to);
+        }
+        assert_eq!(lingers.events, [Event::WatchResumed { cookie: 1 }]);
     }
 
     #[test]

@@ -133,6 +133,10 @@ pub enum Event {
         notifier: u64,
         payload: Bytes,
     },
+    /// The watch had to be registered again. Notifies may have timed out meanwhile.
+    WatchResumed {
+        cookie: u64,
+    },
     /// The object or its watch was removed.
     WatchLost {
         cookie: u64,

@@ -523,6 +523,8 @@ fn listen(image: &Weak<Image>, events: &Receiver<Event>) {
                 let reply = Image::handle_notify(&image, payload);
                 image.meta.cluster().call(Request::NotifyAck { cookie, notify_id, reply });
             }
+            // We may have missed that the header has changed.
+            Event::WatchResumed { .. } => image.is_stale.store(true, Ordering::Release),
             Event::WatchLost { errno, .. } => {
                 if errno == EBLOCKLISTED {
                     image.meta.note_blocklisted();

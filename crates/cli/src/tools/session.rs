@@ -80,7 +80,9 @@ impl Bridge {
 
     fn event(&mut self, event: Event) {
         let watch = match &event {
-            Event::Notify { cookie, .. } | Event::WatchLost { cookie, .. } => self.watches.get(cookie),
+            Event::Notify { cookie, .. } | Event::WatchResumed { cookie } | Event::WatchLost { cookie, .. } => {
+                self.watches.get(cookie)
+            }
             Event::Log(_) => None,
         };
         let _ = watch.unwrap_or(&self.events).send(event);
