@@ -194,7 +194,7 @@ impl Osd {
             self.note_fullness(cx);
         }
         self.drop_overtaken_pushes(&msg);
-        if self.defer_push(conn, &msg) {
+        if self.defer_push(cx.now, conn, &msg) {
             return;
         }
         let sub_op = SubOp::of(&msg);

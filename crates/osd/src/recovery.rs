@@ -191,7 +191,7 @@ impl Osd {
     }
 
     /// Defers a push that the disk has no space for. Its sender starts no others until it is answered.
-    pub(crate) fn defer_push(&mut self, conn: ConnId, msg: &Message) -> bool {
+    pub(crate) fn defer_push(&mut self, now: Now, conn: ConnId, msg: &Message) -> bool {
         let Body::MOSDPGPush(m) = &msg.body else { return false };
         let Some(first) = m.pushes.first() else { return false };
         // A piece from the primary that still waits belongs to a transfer that it has given up, and would disturb the new
@@ -206,7 +206,7 @@ impl Osd {
             let has_begun = |pg: &Pg| m.pushes.iter().all(|push| pg.is_partly_recovered(&push.soid));
             match self.pgs.get(&m.pgid).is_some_and(has_begun) {
                 true => 0,
-                false => self.pgs.values().map(Pg::promised_bytes).sum(),
+                false => self.pgs.values().map(|pg| pg.promised_bytes(now)).sum(),
             }
         };
         let defer = !self.space.fits_push(m, promised);
@@ -386,7 +386,7 @@ mod tests {
         osd.space.set_local(0, 1 << 30);
         let mut waiting_after = |tid, min_epoch| {
             let answer = MOSDPGPush { min_epoch, pushes: vec![PushOp::default()], ..MOSDPGPush::default() };
-            assert!(osd.defer_push(ConnId(1), &Message::new(answer).with_tid(tid)));
+            assert!(osd.defer_push(crate::testing::at(0), ConnId(1), &Message::new(answer).with_tid(tid)));
             osd.recovery.deferred_pushes.values().flatten().map(|(_, msg)| msg.tid).collect::<Vec<_>>()
         };
         assert_eq!(waiting_after(2, 5), [2]);
@@ -399,7 +399,7 @@ mod tests {
         let (mut osd, _) = crate::testing::osd();
         osd.space.set_local(0, 1 << 30);
         let push = MOSDPGPush { pushes: vec![PushOp::default()], ..MOSDPGPush::default() };
-        assert!(osd.defer_push(ConnId(1), &push.into()));
+        assert!(osd.defer_push(crate::testing::at(0), ConnId(1), &push.into()));
         for (op, left) in [(types::LogOp::Error, 1), (types::LogOp::Modify, 0)] {
             let log_entries = denc::to_bytes(&vec![LogEntry { op, ..LogEntry::default() }], types::features::ALL);
             osd.drop_overtaken_pushes(&messages::MOSDRepOp { log_entries, ..Default::default() }.into());

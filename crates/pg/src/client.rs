@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use messages::{BackoffOp, Body, MOSDOp, MOSDOpReply, Message};
 use node::{ConnId, Level, Now, Peer};
+use os::Coll;
 use osdmap::OsdMap;
 use types::errno::{EIO, ENOSPC, ESHUTDOWN};
 use types::{EVersion, EntityAddrVec, EntityName, HObject, LogEntry, OsdReqId, features, op, osd_flag};
@@ -330,9 +331,9 @@ impl Pg {
         self.finish(env);
     }
 
-    /// The space that partly recovered objects still need.
-    pub fn promised_bytes(&self) -> u64 {
-        self.pg.temp_objects.values().map(|temp| temp.bytes_to_come).sum()
+    /// The space that partly recovered objects may still need.
+    pub fn promised_bytes(&self, now: Now) -> u64 {
+        self.pg.temp_objects.values().map(|temp| temp.bytes_to_come(now.mono)).sum()
     }
 
     pub fn is_partly_recovered(&self, soid: &HObject) -> bool {
@@ -515,16 +516,17 @@ impl Primary {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
-        // Carried out later, they would undo this write. Nor can it wait for them: it may be the deletion that makes room.
+        if op.access.write && self.is_reserved(&head) || self.scrub.repairs.awaits_lock(&head) {
+            return pg.waiting.hold_for_lock(env.now, op, head);
+        }
+        let Some(lock) = pg.lock_for(env, &op, &head) else { return pg.waiting.hold_for_lock(env.now, op, head) };
+        // The client's earlier writes that wait for room would undo this one, which may be the deletion that makes room. They
+        // fail only now that it has the lock: until then, one may be the resend of a write that is still reading.
         while op.access.write
             && let Some(passed) = pg.waiting.take_passed_write(&op)
         {
             self.fail_op(pg, env, passed, ENOSPC);
         }
-        if op.access.write && self.is_reserved(&head) || self.scrub.repairs.awaits_lock(&head) {
-            return pg.waiting.hold_for_lock(env.now, op, head);
-        }
-        let Some(lock) = pg.lock_for(env, &op, &head) else { return pg.waiting.hold_for_lock(env.now, op, head) };
         op.trace.mark(env.now, Event::Started);
         self.serve_op(pg, env, ClientOp { lock, ..op });
     }
@@ -674,7 +676,9 @@ impl Primary {
         let absent = pg.missing.contains(head) || self.recovery.is_settling(head);
         let whole = !absent && self.missing_loc.needs(head).is_none() && !self.given_up.contains(head);
         let taken = self.scrub.blocks(head) || self.is_reserved(head) || !self.has_space_for_info(pg, env, head);
-        if !self.serves(pg) || !whole || taken || !pg.contexts.try_lock(head, Lock::Write) {
+        // An info that cannot be read still has its watchers.
+        let is_unreadable = |pg: &mut PgCopy| pg.contexts.load(env.store, Coll::Pg(pg.id), head).is_err();
+        if !self.serves(pg) || !whole || taken || is_unreadable(pg) || !pg.contexts.try_lock(head, Lock::Write) {
             return false;
         }
         let op = ClientOp::own(head);

@@ -305,7 +305,7 @@ impl Primary {
 
     /// Sends a member the lease, with the permission to serve reads if we serve them ourselves.
     fn send_lease(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
-        // It may have been lost with a session, and be sent again after this.
+        // A blocklisted client's write may have been lost with a session, and reach the replica after this lease.
         let has_late_write = self.repops.ops().any(|op| op.is_blocklisted(&pg.map));
         let serves = self.serves(pg) && pg.readable(env.now.mono) != Readable::Wait && !has_late_write;
         let committed_to = if serves && pg.is_acting(osd) { pg.last_update_ondisk } else { EVersion::ZERO };

@@ -70,7 +70,7 @@ impl Pg {
             self.peer_message(env, from, msg);
         }
         self.pg.requeue_waiting_for_map();
-        // They could still wait when their entry has expired.
+        // Refuses blocklisted clients' ops now, or they could outlast the entry.
         self.pg.waiting.requeue_where(|op| op.is_blocklisted(&self.pg.map));
         self.run_ready(env);
         self.finish(env);

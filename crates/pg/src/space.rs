@@ -80,7 +80,7 @@ pub struct PoolSize {
 pub struct PeerSpace {
     /// Free space of our own store.
     local_free: u64,
-    /// Data that was submitted during the present input, which the store does not count yet.
+    /// What was submitted during the present input, which the store does not count yet.
     just_submitted: u64,
     /// Size of our own store.
     local_size: u64,

@@ -80,6 +80,7 @@ impl PgCopy {
     fn split_one(&mut self, env: &Env, id: SpgId, bits: u32, sum: ObjectStatSum) -> Self {
         let belongs = |o: &HObject| o.in_pg(id.pgid, bits);
         let log = self.log.split_off(belongs);
+        self.watches.split_off(belongs);
         if self.info.is_incomplete() {
             // Backfill starts over in both: its progress says nothing about the parts.
             self.info.last_backfill = HObject::min();

@@ -10,6 +10,8 @@
 //! Many objects that clients wait for are recovered at once. Their pieces are smaller, because source and receiver hold each
 //! piece in memory.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use denc::ByteStr;
 use messages::{MOSDPGPush, Message, ObjectRecoveryInfo, ObjectRecoveryProgress, PushOp};
@@ -101,8 +103,16 @@ pub(crate) struct TempObject {
     pub progress: ObjectRecoveryProgress,
     /// The ranges that its transfer sends. Pieces of one that sends others do not fit.
     pub copy_subset: IntervalSet,
-    /// See [`bytes_to_come`].
-    pub bytes_to_come: u64,
+    data_to_come: u64,
+    last_piece_at: Duration,
+}
+
+impl TempObject {
+    /// See [`bytes_to_come`]. The guess for an omap does not count for long, since the sender may have given up.
+    pub fn bytes_to_come(&self, now: Duration) -> u64 {
+        const IDLE_MAX: Duration = Duration::from_secs(60);
+        self.data_to_come + if now < self.last_piece_at + IDLE_MAX { omap_to_come(&self.progress) } else { 0 }
+    }
 }
 
 /// The state of a piece that is to be sent.
@@ -347,12 +357,12 @@ impl PgCopy {
     }
 
     /// Writes a piece. Whether the object is complete with it.
-    pub(crate) fn write_piece(&mut self, push: PushOp, info: &ObjectRecoveryInfo) -> bool {
+    pub(crate) fn write_piece(&mut self, env: &Env, push: PushOp, info: &ObjectRecoveryInfo) -> bool {
         let (before, after) = (&push.before_progress, &push.after_progress);
         let whole = after.is_complete();
         let one_piece = before.first && whole;
         let coll = if one_piece { self.coll() } else { Coll::Temp(self.id) };
-        let (oid, bytes_to_come) = (GHObject::from(push.soid.clone()), bytes_to_come(&push));
+        let (oid, data_to_come) = (GHObject::from(push.soid.clone()), data_to_come(&push));
         let kept = info.clone_subset.get(&push.soid);
         if one_piece {
             // An earlier transfer may have had smaller pieces.
@@ -378,7 +388,8 @@ impl PgCopy {
             self.replace_by_temp_object(&push.soid, kept);
         } else if !one_piece {
             let (progress, copy_subset) = (push.after_progress, info.copy_subset.clone());
-            self.temp_objects.insert(push.soid.clone(), TempObject { progress, copy_subset, bytes_to_come });
+            let temp = TempObject { progress, copy_subset, data_to_come, last_piece_at: env.now.mono };
+            self.temp_objects.insert(push.soid.clone(), temp);
         }
         if whole {
             self.copy_from_clones(info);
@@ -456,11 +467,18 @@ impl PgCopy {
 
 /// How much the pieces after this one have: at most so much data, and a guess for an omap, whose size only the sender knows.
 pub(crate) fn bytes_to_come(push: &PushOp) -> u64 {
+    data_to_come(push).saturating_add(omap_to_come(&push.after_progress))
+}
+
+fn omap_to_come(progress: &ObjectRecoveryProgress) -> u64 {
     const LARGE_OMAP: u64 = 1 << 30;
-    let omap = if push.after_progress.omap_complete { 0 } else { LARGE_OMAP };
+    if progress.omap_complete { 0 } else { LARGE_OMAP }
+}
+
+fn data_to_come(push: &PushOp) -> u64 {
     let (from, info) = (push.after_progress.data_recovered_to, &push.recovery_info);
     let later = |(off, len): (u64, u64)| off.saturating_add(len).min(info.size).saturating_sub(off.max(from));
-    info.copy_subset.iter().map(later).fold(omap, u64::saturating_add)
+    info.copy_subset.iter().map(later).fold(0, u64::saturating_add)
 }
 
 /// Whether the object's info and snapset can be decoded.
@@ -478,4 +496,16 @@ pub(crate) fn is_sane(push: &PushOp) -> bool {
         && end <= os::OBJECT_SIZE_MAX
         && push.recovery_info.size <= os::OBJECT_SIZE_MAX
         && push.soid == push.recovery_info.soid
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_that_was_given_up_keeps_no_space_for_its_omap() {
+        let (progress, copy_subset) = Default::default();
+        let temp = TempObject { progress, copy_subset, data_to_come: 5, last_piece_at: Duration::from_secs(100) };
+        assert_eq!([110, 200].map(|secs| temp.bytes_to_come(Duration::from_secs(secs))), [5 + (1 << 30), 5]);
+    }
 }

@@ -160,7 +160,7 @@ impl Primary {
             }
             return;
         }
-        if pg.write_piece(push, &next.info) {
+        if pg.write_piece(env, push, &next.info) {
             if let Some(repair) = self.scrub.repairs.in_progress(&soid).filter(|r| !r.copies.good.contains(&from)) {
                 repair.copies.good.push(from);
             }

@@ -256,7 +256,7 @@ impl Replica {
                 continue;
             }
             let info = push.recovery_info.clone();
-            if pg.write_piece(push, &info) {
+            if pg.write_piece(env, push, &info) {
                 pg.got(&soid, version);
                 if m.is_repair {
                     env.scrubs.count_repair();

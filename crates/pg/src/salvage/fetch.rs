@@ -87,7 +87,7 @@ impl Attempt {
         if !env.space.fits_push(&MOSDPGPush { pushes: vec![piece.clone()], ..MOSDPGPush::default() }, || 0) {
             return Step::failed(format!("osd.{} has no space for a second copy", pg.whoami));
         }
-        pg.write_piece(piece, info);
+        pg.write_piece(env, piece, info);
         self.written = Some(pg.submit(env));
         Step::Continue
     }

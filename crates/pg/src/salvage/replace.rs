@@ -142,7 +142,7 @@ impl PgCopy {
             info.ss = self.family(env, &info.soid);
         }
         let after_progress = ObjectRecoveryProgress { data_complete: true, omap_complete: true, ..Default::default() };
-        self.write_piece(PushOp { soid: info.soid.clone(), after_progress, ..PushOp::default() }, &info);
+        self.write_piece(env, PushOp { soid: info.soid.clone(), after_progress, ..PushOp::default() }, &info);
         let ObjectRecoveryInfo { soid, mut oi, mut ss, .. } = info;
         let mut attrs = SortedMap::new();
         if !lost.is_empty() {

@@ -305,6 +305,11 @@ impl Watches {
         self.notifies.clear();
     }
 
+    /// Forgets the earlier silence of watchers whose objects go to another PG. It would be outdated if a merge brought them back.
+    pub(crate) fn split_off(&mut self, belongs: impl Fn(&HObject) -> bool) {
+        self.earlier.retain(|(soid, _), _| !belongs(soid));
+    }
+
     /// The watch could not be removed from the object's info: it expires again after [`RETRY`].
     pub(crate) fn retry_expiry(&mut self, now: Now, expired: &Expired) {
         if let Some(watch) = self.watch(&expired.soid, &expired.watch) {

@@ -90,5 +90,6 @@ fn play(seed: u64) {
 
 #[test]
 fn an_object_does_not_change_after_the_successor_of_a_blocklisted_client_has_read_it() {
-    each_seed(play);
+    // A run is short, and few have a race.
+    each_seed(|seed| (0..5).for_each(|n| play(5 * seed + n)));
 }

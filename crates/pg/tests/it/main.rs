@@ -172,6 +172,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["reply", tid] => return Some(reply(c, num(tid) as u64)),
         ["answered"] => return Some(format!("{:?}", c.answered())),
         // The log remembers hardly any requests.
+        ["no_idle_contexts"] => c.cfg.pg_object_context_cache_count = 0,
         ["few_dups"] => {
             sweep::shorten_logs(c);
             (c.cfg.pg_log_dups_tracked, c.cfg.busy_dups_factor) = (2, 1);

@@ -254,6 +254,19 @@ fn silence_does_not_shorten_the_time_to_reconnect_while_pings_are_kept_waiting()
 }
 
 #[test]
+fn the_time_between_a_split_and_a_merge_is_no_silence() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("")]), 0);
+    assert_eq!(r.run("o", vec![watch(10, watch_op::WATCH)]), 0);
+    r.watches.end_interval(r.now, true);
+    r.watches.split_off(|_| true);
+    r.now.mono += Duration::from_secs(3600);
+    r.new_interval(true);
+    r.pass(29);
+    assert_eq!(r.expired(), []);
+}
+
+#[test]
 fn unwatching_and_deleting_end_watches() {
     let mut r = Rig::new();
     assert_eq!(r.run("o", vec![write_full("")]), 0);
