@@ -320,6 +320,15 @@ mod tests {
         Arc::new(map)
     }
 
+    /// An objecter with a connection to the only OSD.
+    fn connected() -> Objecter {
+        let mut objecter = Objecter::new(Endpoint::Public, 7, None);
+        objecter.set_ready(&mut Vec::new());
+        objecter.advance(Arc::new(first_map(|_| ())), false, &mut Vec::new());
+        objecter.connected(ConnId(1), &peer(EntityName::osd(0)));
+        objecter
+    }
+
     /// The operations that are sent, with their tids.
     fn sent(out: &mut Vec<Output>) -> Vec<(u64, u16)> {
         let op = |o: Output| match o {
@@ -334,11 +343,7 @@ mod tests {
 
     #[test]
     fn a_notify_is_sent_again_if_other_members_serve_the_pg_with_the_same_primary() {
-        let (mut objecter, mut lingers, mut out) =
-            (Objecter::new(Endpoint::Public, 7, None), Lingers::default(), vec![]);
-        objecter.set_ready(&mut out);
-        objecter.advance(Arc::new(first_map(|_| ())), false, &mut out);
-        objecter.connected(ConnId(1), &peer(EntityName::osd(0)));
+        let (mut objecter, mut lingers, mut out) = (connected(), Lingers::default(), vec![]);
         let mut to = Sender { objecter: &mut objecter, out: &mut out };
         lingers.notify(NOW, 5, ObjectOp::new(1, "o"), (Bytes::new(), Duration::from_secs(10)), &mut to);
         let first = sent(to.out);
@@ -357,11 +362,7 @@ mod tests {
 
     #[test]
     fn the_owner_of_a_watch_is_told_that_it_was_interrupted() {
-        let (mut objecter, mut lingers, mut out) =
-            (Objecter::new(Endpoint::Public, 7, None), Lingers::default(), vec![]);
-        objecter.set_ready(&mut out);
-        objecter.advance(Arc::new(first_map(|_| ())), false, &mut out);
-        objecter.connected(ConnId(1), &peer(EntityName::osd(0)));
+        let (mut objecter, mut lingers, mut out) = (connected(), Lingers::default(), vec![]);
         let mut to = Sender { objecter: &mut objecter, out: &mut out };
         lingers.watch(NOW, 5, ObjectOp::new(1, "o"), Duration::from_secs(30), &mut to);
         // The registration, two pings, and the reconnect.
