@@ -214,6 +214,8 @@ impl Backfill {
     pub(super) fn take_ours(&mut self, list: Interval, log: &PgLog) {
         self.ours = list;
         self.ours.follow(log);
+        // The object at which it was to begin may have been deleted since, and must then be removed from the targets.
+        self.ours.trim();
     }
 
     /// Drops from the lists what has been dealt with.
@@ -499,6 +501,17 @@ mod tests {
         let said = decisions(&[("a", 1), ("b", 2), ("d", 4)], &[("a", 1), ("b", 1), ("c", 3)]);
         assert_eq!(said, ["copy b", "remove c from 1", "copy d"]);
         assert!(decisions(&[("a", 1)], &[("a", 1)]).is_empty());
+    }
+
+    #[test]
+    fn an_object_that_was_deleted_after_it_had_ended_a_page_is_removed() {
+        let mut b = Backfill::default();
+        b.begin([(TARGET, HObject::min())].into_iter());
+        b.take_theirs(TARGET, list(&[("e", 1), ("w", 1)]));
+        b.skip_done(&SortedMap::new());
+        let page = Interval { begin: object("e"), ..list(&[("w", 1)]) };
+        b.take_ours(page, &PgLog::new(EVersion::ZERO, EVersion::ZERO, Vec::new(), Vec::new()));
+        assert_eq!(b.next(&SortedMap::new()), Next::Remove(object("e"), vec![(TARGET, EVersion::new(1, 1))]));
     }
 
     #[test]

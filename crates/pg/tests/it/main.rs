@@ -5,6 +5,7 @@
 
 mod backoff_order;
 mod caps;
+mod churn_sweep;
 mod cluster;
 mod compare;
 mod fencing;
@@ -226,6 +227,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         ["split"] => c.split_in_two(),
         ["premerge"] => c.next_map(|inc, map| inc.pool_mut(map, cluster::POOL).expect("the pool").pg_num_pending = 1),
+        ["no_merge"] => c.next_map(|inc, map| inc.pool_mut(map, cluster::POOL).expect("the pool").pg_num_pending = 2),
         ["ready_to_merge"] => return Some(format!("{:?}", c.ready_to_merge.take())),
         // Further commands are for the other PG of a split.
         ["other_half"] => c.switch(),

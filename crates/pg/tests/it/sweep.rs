@@ -397,7 +397,7 @@ fn change_parts(seed: u64) {
     }
 }
 
-fn recover_and_compare(c: &mut Cluster, seed: u64) {
+pub fn recover_and_compare(c: &mut Cluster, seed: u64) {
     restore_health(c);
     let (state, compared) = (c.state(), c.compare());
     let is_well = state.starts_with("active+clean") && compared.contains("identical");

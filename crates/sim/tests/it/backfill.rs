@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
+use sim::client::Mix;
 use sim::{Cluster, Plan};
 
 /// Four OSDs with pools of size three, and logs so short that OSDs must be backfilled after any downtime.
@@ -37,6 +38,29 @@ fn an_osd_that_was_away_for_longer_than_the_log_is_backfilled_under_load() {
     c.more_writes(400);
     c.start_osd(1);
     c.more_writes(100);
+    c.settle();
+}
+
+#[test]
+fn objects_that_are_deleted_during_a_backfill_do_not_stay_on_its_target() {
+    (1..=12).for_each(delete_during_backfill);
+}
+
+fn delete_during_backfill(seed: u64) {
+    let mut c = cluster(seed, true);
+    c.work.borrow_mut().mix = Mix { objects: 200, think: Duration::from_millis(10), fills: true, ..Mix::default() };
+    c.more_writes(300);
+    c.command(&json!({"prefix": "osd set", "key": "nobackfill"}));
+    c.kill_osd(1);
+    c.more_writes(300);
+    c.start_osd(1);
+    c.load(false);
+    c.run(5);
+    c.command(&json!({"prefix": "osd unset", "key": "nobackfill"}));
+    c.work.borrow_mut().mix.think = Duration::from_micros(500);
+    c.work.borrow_mut().deleting = true;
+    c.load(true);
+    c.world.run_for(Duration::from_millis(100));
     c.settle();
 }
 

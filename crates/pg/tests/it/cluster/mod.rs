@@ -120,6 +120,8 @@ pub struct Cluster {
     pub mon: bool,
     /// Whether OSDs that missed several maps activate each of them instead of only the last one.
     pub map_by_map: bool,
+    /// How many objects a PG may start to recover at a time.
+    pub recovery_slots: u32,
     wanted: Vec<Wanted>,
     pub log: Vec<String>,
     refusals: Refusals,
@@ -204,6 +206,7 @@ impl Cluster {
             news: SortedSet::new(),
             mon: true,
             map_by_map: false,
+            recovery_slots: 3,
             wanted: Vec::new(),
             log: Vec::new(),
             refusals: Refusals::default(),
@@ -692,7 +695,8 @@ impl Cluster {
             let host = self.hosts.get_mut(&osd).expect("a host");
             if std::mem::take(&mut host.recoveries) > 0 {
                 let mut taken = 0;
-                self.with_pg(osd, |pg, env| taken = pg.recover(env, 3));
+                let slots = self.recovery_slots;
+                self.with_pg(osd, |pg, env| taken = pg.recover(env, slots));
                 self.hosts.get_mut(&osd).expect("a host").slots += i64::from(taken);
                 any = true;
             }

@@ -1,0 +1,66 @@
+//! A random test of backfill while many objects are created and deleted, so that the pages of each copy's list begin and end at
+//! other objects, and at some that no longer exist.
+
+use std::time::Duration;
+
+use types::OsdId;
+
+use crate::cluster::{Cluster, append, remove, roll_back};
+use crate::sweep::{Rng, disturb, each_seed, recover_and_compare, shorten_logs};
+
+fn change(c: &mut Cluster, rng: &mut Rng, objects: usize) {
+    let ops = match rng.below(16) {
+        0..7 => remove(),
+        7 if !c.snaps.is_empty() => roll_back(c.snaps[rng.below(c.snaps.len())]),
+        _ => append(&format!("<{}>", rng.below(1000))),
+    };
+    c.send_op(c.leader(), &format!("o{}", rng.below(objects)), ops);
+}
+
+fn play(seed: u64) {
+    let mut rng = Rng::new(seed);
+    let (osds, objects, snaps_max) = (3 + rng.below(2), 8 + rng.below(30), rng.below(3));
+    let mut c = Cluster::new(osds as i32, 3, 1);
+    shorten_logs(&mut c);
+    c.cfg.backfill_scan_max = 2 + rng.below(5);
+    // With the longer log, the primary can follow it instead of listing its objects again.
+    c.cfg.min_pg_log_entries = [2, 20][rng.below(2)];
+    c.cfg.max_pg_log_entries = c.cfg.min_pg_log_entries;
+    c.recovery_slots = [1, 3][rng.below(2)];
+    let work = |c: &mut Cluster, rng: &mut Rng| {
+        for _ in 0..40 {
+            match rng.below(20) {
+                0 if c.snaps.len() < snaps_max => _ = c.make_snap(),
+                0 if snaps_max > 0 => c.remove_snap(c.snaps[0]),
+                _ => change(c, rng, objects),
+            }
+            c.settle();
+        }
+    };
+    c.settle();
+    work(&mut c, &mut rng);
+    for _ in 0..3 {
+        let first = rng.below(3) as OsdId;
+        let away = &[first, (first + 1) % 3][..1 + rng.below(2)];
+        for osd in away {
+            c.kill(*osd);
+            c.mark_dead(&[*osd]);
+            c.tick(Duration::from_secs(20));
+            work(&mut c, &mut rng);
+        }
+        c.start(away);
+        for _ in 0..400 {
+            match rng.below(200) {
+                0 => disturb(&mut c, &mut rng, osds),
+                1..60 => change(&mut c, &mut rng, objects),
+                _ => (0..rng.below(16)).for_each(|_| c.step_one(rng.below(1000))),
+            }
+        }
+        recover_and_compare(&mut c, seed);
+    }
+}
+
+#[test]
+fn copies_are_alike_after_a_backfill_during_which_objects_came_and_went() {
+    each_seed(play);
+}
