@@ -244,7 +244,7 @@ impl State {
         self.full_map(store, epoch)?.ok_or(LoadError::MapMissing(epoch))
     }
 
-    fn stored_map(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Arc<OsdMap>, LoadError> {
+    pub(crate) fn stored_map(&self, store: &dyn ObjectRead, epoch: Epoch) -> Result<Arc<OsdMap>, LoadError> {
         let map = from_bytes::<OsdMap>(self.stored_full_map(store, epoch)?);
         map.map(Arc::new).map_err(|source| LoadError::Decode { what: format!("OSD map {epoch}"), source })
     }

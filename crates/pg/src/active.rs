@@ -353,7 +353,7 @@ impl Primary {
             pg.past.clear();
             pg.dirty.big = true;
             self.purge_strays(pg, env);
-            pg.ready_to_merge(env);
+            pg.ready_to_merge(env, &self.given_up);
         }
         pg.forced = Forced::default();
         self.share_info(pg, env);

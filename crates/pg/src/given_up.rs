@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //! - Until a family is corrected, clients neither write to it nor read its snapshots, and recovery does not rely on its overlaps.
-//! - While corrections are pending, the PG neither scrubs nor trims snapshots, and keeps its log: that tells the next primary
-//!   of them, and which objects are gone for good.
+//! - While corrections are pending, the PG is not scrubbed or merged, trims no snapshots, and keeps its log: that tells the
+//!   next primary of them, and which objects are gone for good.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use crate::env::Env;
 use crate::log::PgLog;
 use crate::lost::is_given_up;
 use crate::primary::Primary;
-use crate::rebuilt_snapset::Reason;
+use crate::rebuilt_snapset::{Reason, RebuiltSnapset};
 
 /// The heads of the families that may need a correction.
 #[derive(Debug, Default)]
@@ -70,6 +70,16 @@ impl GivenUp {
     pub fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
+
+    /// Whether a pending correction would change anything. Those that do not are pending again in each interval.
+    pub fn has_wrong_snapset(&self, pg: &PgCopy, env: &Env) -> bool {
+        let mut rebuilt = self.pending.iter().map(|head| (head, pg.rebuild_snapset(env.store, head, Reason::GivenUp)));
+        rebuilt.any(|(head, rebuilt)| rebuilt.is_ok_and(|rebuilt| is_correction(pg, head, &rebuilt)))
+    }
+}
+
+fn is_correction(pg: &PgCopy, head: &HObject, rebuilt: &RebuiltSnapset) -> bool {
+    !rebuilt.is_unchanged && (!rebuilt.lacks_head() || pg.was_deleted(head))
 }
 
 impl Primary {
@@ -116,7 +126,7 @@ impl Primary {
         self.check_complete(pg, head)?;
         let rebuilt = pg.rebuild_snapset(env.store, head, Reason::GivenUp);
         let rebuilt = rebuilt.map_err(|e| self.family_unreadable(pg, env, head, &e))?;
-        if !rebuilt.is_unchanged && (!rebuilt.lacks_head() || pg.was_deleted(head)) {
+        if is_correction(pg, head, &rebuilt) {
             self.check_writable(pg, head)?;
             self.write_snapset(pg, env, rebuilt).map_err(|e| self.family_unreadable(pg, env, head, &e))?;
             env.cluster_log(Level::Info, format!("{} corrected the snapset of {head} from its clones", pg.id.pgid));

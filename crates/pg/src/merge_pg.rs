@@ -16,6 +16,7 @@ use types::{EVersion, GHObject, HObject, IntervalSet, PgId, PgInfo, PgPool, SpgI
 
 use crate::copy::PgCopy;
 use crate::env::{Env, MergeReady, PgOutput};
+use crate::given_up::GivenUp;
 use crate::persist::{self, Dirty};
 use crate::pg::{Pg, Role};
 use crate::reserve::Stage;
@@ -96,8 +97,8 @@ impl PgCopy {
         }
     }
 
-    /// The PG is clean.
-    pub(crate) fn ready_to_merge(&mut self, env: &mut Env) {
+    /// The PG is clean. It is not ready while snapsets wait for their correction, since a merge drops the log that names them.
+    pub(crate) fn ready_to_merge(&mut self, env: &mut Env, given_up: &GivenUp) {
         if let Some(role) = self.pool.pending_merge(self.id.pgid) {
             let h = &self.info.history;
             let ready = MergeReady {
@@ -109,7 +110,8 @@ impl PgCopy {
             let source = PgId { seed: self.pool.pg_num - 1, ..self.id.pgid };
             let mut both = [source].into_iter().chain(source.parent());
             let leads_both = both.all(|pgid| self.map.pg_to_up_acting(pgid).acting_primary == self.whoami);
-            env.out.push(PgOutput::Merge { role, ready: leads_both.then_some(ready) });
+            let is_ready = leads_both && !given_up.has_wrong_snapset(self, env);
+            env.out.push(PgOutput::Merge { role, ready: is_ready.then_some(ready) });
         }
     }
 

@@ -199,7 +199,7 @@ impl Mon {
             Body::MOSDBeacon(m) => self.osd_beacon(cx, conn, &m),
             Body::MOSDPGTemp(m) => self.osd_pg_temp(cx, conn, m),
             Body::MOSDPGCreated(m) => self.osd_pg_created(conn, &m),
-            Body::MOSDPGReadyToMerge(m) => self.osd_ready_to_merge(conn, &m),
+            Body::MOSDPGReadyToMerge(m) => self.osd_ready_to_merge(cx, conn, &m),
             Body::MOSDFull(m) => self.osd_full(cx, conn, &m),
             _ => {}
         }

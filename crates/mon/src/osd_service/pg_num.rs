@@ -4,12 +4,16 @@
 use messages::MOSDPGReadyToMerge;
 use mgr::adjust::{Limits, Step, steps};
 use node::ConnId;
+use osdmap::OsdMap;
 use types::pool_opts::PoolOptValue;
-use types::{PoolId, errno, pool};
+use types::{Epoch, PgId, PoolId, errno, pool};
 
 use super::pools::PoolError;
 use crate::change::Space;
-use crate::core::Mon;
+use crate::core::{Cx, Mon};
+
+/// A report that is older calls its merge off, because each map since must be decoded.
+const REPORT_EPOCHS_MAX: Epoch = 50;
 
 impl Mon {
     pub(crate) fn pg_num_in_range(&self, n: i64) -> Result<u32, PoolError> {
@@ -153,7 +157,7 @@ impl Mon {
     }
 
     /// A primary reports whether a PG can be merged.
-    pub(super) fn osd_ready_to_merge(&mut self, conn: ConnId, m: &MOSDPGReadyToMerge) {
+    pub(super) fn osd_ready_to_merge(&mut self, cx: &Cx, conn: ConnId, m: &MOSDPGReadyToMerge) {
         if self.reporter(conn).is_none() {
             return;
         }
@@ -168,12 +172,7 @@ impl Mon {
         if m.paxos.version < u64::from(p.last_force_op_resend_preluminous) {
             return;
         }
-        // If one of them has moved since, its former OSDs may be deleting it, and would delete the other one with it.
-        let osds = |pgid| {
-            let at = self.state.osdmap.pg_to_up_acting(pgid);
-            (at.up, at.acting)
-        };
-        let is_ready = m.ready && m.pgid.parent().is_some_and(|target| osds(target) == osds(m.pgid));
+        let is_ready = m.ready && self.have_stayed_together(cx, m.pgid, m.paxos.version);
         let p = self.map().pool_mut(id).expect("it was just there");
         if is_ready {
             p.pg_num -= 1;
@@ -194,8 +193,25 @@ impl Mon {
         }
     }
 
+    /// Whether a PG and its parent have had the same OSDs in all maps since an epoch. Otherwise their new copies may lack objects,
+    /// and their former OSDs may be deleting one of them, and would delete the other one with it.
+    fn have_stayed_together(&self, cx: &Cx, source: PgId, since: u64) -> bool {
+        let (Some(target), Ok(since)) = (source.parent(), Epoch::try_from(since)) else { return false };
+        let osds = |map: &OsdMap, pgid| {
+            let at = map.pg_to_up_acting(pgid);
+            (at.up, at.acting)
+        };
+        let newest = &self.state.osdmap;
+        let expected = osds(newest, source);
+        let has_both_there = |map: &OsdMap| [source, target].into_iter().all(|pgid| osds(map, pgid) == expected);
+        newest.epoch.saturating_sub(since) <= REPORT_EPOCHS_MAX
+            && has_both_there(newest)
+            && (since..newest.epoch)
+                .all(|epoch| self.state.stored_map(cx.store, epoch).is_ok_and(|map| has_both_there(&map)))
+    }
+
     /// Removes mappings of a PG that no longer exists.
-    fn forget_merged(&mut self, pg: types::PgId) {
+    fn forget_merged(&mut self, pg: PgId) {
         let base = self.state.osdmap.clone();
         let inc = &mut self.map().inc;
         inc.new_pg_temp.remove(&pg);

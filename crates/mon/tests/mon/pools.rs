@@ -450,6 +450,20 @@ fn a_late_report_does_not_merge_pgs_of_which_one_has_moved() {
     assert_eq!(dump(&mut c)["pools"][0]["pg_num"], 8);
 }
 
+/// Their new copies may still lack objects, and no copy of the merged PG would count as complete.
+#[test]
+fn a_late_report_does_not_merge_pgs_that_have_moved_together() {
+    for is_back in [false, true] {
+        let (mut c, conn, since) = merging();
+        for osds in [vec![2], vec![]].into_iter().take(1 + usize::from(is_back)) {
+            let pg_temp = [3, 7].map(|seed| (PgId::new(1, seed), osds.clone())).into();
+            c.send(conn, MOSDPGTemp { map_epoch: since as u32, pg_temp, forced: true, ..MOSDPGTemp::default() });
+        }
+        c.send(conn, ready_to_merge(since));
+        assert_eq!(dump(&mut c)["pools"][0]["pg_num"], 8);
+    }
+}
+
 #[test]
 fn no_temporary_mapping_is_left_of_a_merged_pg() {
     let (mut c, conn, since) = merging();
