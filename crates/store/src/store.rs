@@ -361,7 +361,7 @@ impl Store {
     ) -> Result<Self, OpenError> {
         let store = Self::open_with(devices, options, disk, superblock, Tolerated::NOTHING)?;
         if let Layout::Raw(segments) = &store.reader.shared.devices.layout {
-            store.check_upgraded(raw::generation::raise(segments));
+            raw::generation::raise(segments)?;
         }
         Ok(store)
     }

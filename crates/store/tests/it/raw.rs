@@ -65,6 +65,19 @@ fn overwrite(device: &PathBuf, at: u64, bytes: &[u8]) {
     File::options().write(true).open(device).unwrap().write_all_at(bytes, at).unwrap();
 }
 
+/// Otherwise an outdated copy of a device would pass for the right one later.
+#[test]
+fn a_store_does_not_open_if_it_cannot_count_its_start() {
+    let disk = Place::Separate.disk();
+    open(&disk).unwrap().close().unwrap();
+    let copy = || disk.crash(CrashLoss::None, &mut |_| 0);
+    let intact = copy();
+    let _store = open(&intact).unwrap();
+    let failing = copy();
+    failing.fail_after(Some(intact.ops() - 1));
+    assert!(open(&failing).is_err());
+}
+
 #[test]
 fn a_store_on_three_devices_keeps_its_data_and_each_device_says_whose_it_is() {
     let lab = Lab::new("three");
