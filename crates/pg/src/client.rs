@@ -533,7 +533,11 @@ impl Primary {
 
     /// Whether backfill, a salvage or a repair gets the lock of this head before any new write.
     pub(crate) fn is_reserved(&self, head: &HObject) -> bool {
-        self.backfill.is_awaited(head) || self.is_salvaging(head) || self.scrub.repairs.awaits_lock(head)
+        let repairs = &self.scrub.repairs;
+        self.backfill.is_awaited(head)
+            || self.is_salvaging(head)
+            || repairs.awaits_lock(head)
+            || repairs.is_reserved(head)
     }
 
     /// The object has to be recovered first, before those that no client waits for.

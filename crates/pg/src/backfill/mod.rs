@@ -377,6 +377,7 @@ impl Primary {
     /// No operation holds the object any more.
     pub(crate) fn object_is_free(&mut self, pg: &mut PgCopy, head: &HObject) {
         self.backfill.freed(head);
+        self.scrub.repairs.freed(head);
         self.requeue_for_lock(pg, head);
     }
 

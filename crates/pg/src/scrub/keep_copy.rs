@@ -96,15 +96,22 @@ pub(super) fn log_choices(pgid: PgId, env: &mut Env, f: &Finding, all: &[Finding
     let is_ambiguous = all.iter().any(|other| other.soid.oid == f.soid.oid && other.soid != f.soid);
     let name = if is_ambiguous { f.soid.to_string() } else { f.soid.oid.to_string() };
     for (at, shard) in &f.report.shards {
+        if shard.errors & se::MISSING != 0 {
+            let advice = if f.soid.is_head() { "; if it was deleted, keep a copy and then use `rados rm`" } else { "" };
+            env.cluster_log(Level::Error, format!("{pgid} {}: osd.{} has no copy{advice}", f.soid, at.osd));
+            continue;
+        }
         let digest = shard.data_digest.map_or_else(|| "unknown".to_owned(), |d| format!("{d:#010x}"));
         let info = match info_in(&shard.attrs) {
             Some(oi) => format!("version {} of {} by {}", oi.version, oi.mtime, oi.last_reqid.name),
             None => "no object info".to_owned(),
         };
-        let text = format!(
-            "{pgid} {}: osd.{} has {} bytes, digest {digest}, {info}; to keep this copy: ceph tell {pgid} keep_copy {name} {}",
-            f.soid, at.osd, shard.size, at.osd
-        );
+        let advice = match shard.errors & UNUSABLE {
+            0 => format!("to keep this copy: ceph tell {pgid} keep_copy {name} {}", at.osd),
+            _ => "this copy is too damaged to be kept".to_owned(),
+        };
+        let text =
+            format!("{pgid} {}: osd.{} has {} bytes, digest {digest}, {info}; {advice}", f.soid, at.osd, shard.size);
         env.cluster_log(Level::Error, text);
     }
 }

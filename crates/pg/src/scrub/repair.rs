@@ -73,7 +73,11 @@ impl Primary {
 
     /// Starts the repairs that are due.
     pub(super) fn start_repairs(&mut self, pg: &mut PgCopy, env: &mut Env) {
-        if !self.scrub.repairs.take_due(env.now.mono) || !self.serves(pg) {
+        if !self.scrub.repairs.take_due(env.now.mono) {
+            return;
+        }
+        self.scrub.repairs.take_reserved().iter().for_each(|head| self.requeue_for_lock(pg, head));
+        if !self.serves(pg) {
             return;
         }
         for (soid, chosen) in self.scrub.repairs.take_unrecorded() {
@@ -82,22 +86,23 @@ impl Primary {
         for (head, since) in self.scrub.repairs.take_stale_overlaps() {
             self.clear_overlaps(pg, env, head, since);
         }
-        let mut busy = Vec::new();
         while let Some(mut repair) = self.scrub.repairs.next() {
-            match self.is_in_use(pg, &repair.copies.soid) || self.unshare_beforehand(pg, env, &mut repair) {
-                true => busy.push(repair),
-                false => self.start_repair(pg, env, repair),
+            if self.is_in_recovery(&repair.copies.soid) {
+                self.scrub.repairs.postpone(repair, false);
+            } else if pg.contexts.is_locked(&repair.copies.soid.head()) || self.unshare_beforehand(pg, env, &mut repair)
+            {
+                self.scrub.repairs.postpone(repair, true);
+            } else {
+                self.start_repair(pg, env, repair);
             }
         }
-        self.scrub.repairs.postpone(busy, env.now.mono);
+        self.scrub.repairs.end_round(env.now.mono);
         self.finish_repairs(pg, env);
     }
 
-    /// Whether a client or recovery is using the object, or another one of its family.
-    fn is_in_use(&self, pg: &PgCopy, soid: &HObject) -> bool {
-        self.recovery.objects().any(|o| o.is_same_family(soid))
-            || self.missing_loc.needs(soid).is_some()
-            || pg.contexts.is_locked(&soid.head())
+    /// Whether recovery is using the object, or another one of its family.
+    fn is_in_recovery(&self, soid: &HObject) -> bool {
+        self.recovery.objects().any(|o| o.is_same_family(soid)) || self.missing_loc.needs(soid).is_some()
     }
 
     fn start_repair(&mut self, pg: &mut PgCopy, env: &mut Env, mut repair: Repair) {
@@ -106,7 +111,10 @@ impl Primary {
         match check {
             Check::Start => {
                 let (copies, is_chosen) = (repair.copies.clone(), repair.chosen.is_some());
-                self.scrub.repairs.add_clones(&repair, self.scrub.later_writes.take_clones(&copies.soid));
+                let clones = self.scrub.later_writes.take_clones(&copies.soid);
+                // The PG must stay inconsistent if the interval ends before they are repaired.
+                pg.count_deep_errors(clones.len());
+                self.scrub.repairs.add_clones(&repair, clones);
                 self.scrub.repairs.started(repair);
                 if !self.replace_copies(pg, env, &copies) {
                     self.cancel_repair(pg, env, &copies.soid, "the good copy could not be read");
@@ -333,6 +341,13 @@ impl Scrub {
 }
 
 impl PgCopy {
+    fn count_deep_errors(&mut self, errors: usize) {
+        let sum = &mut self.info.stats.stats.sum;
+        sum.num_deep_scrub_errors += errors as i64;
+        sum.num_scrub_errors += errors as i64;
+        self.dirty.info |= errors > 0;
+    }
+
     /// Removes the errors of a repaired object from the statistics, but leaves at least `deep_min` deep ones.
     fn count_repaired(&mut self, repair: &Repair, deep_min: i64, replaced: bool) {
         let sum = &mut self.info.stats.stats.sum;

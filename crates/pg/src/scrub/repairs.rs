@@ -98,10 +98,11 @@ impl Repair {
     /// Checks whether the repair is still valid, and updates the version that the good copies have by now.
     pub fn check(&mut self, log: &PgLog, later: &LaterWrites) -> Check {
         let (last, written_until) = later.last(log, &self.copies.soid);
-        if self.copies.is_delete {
-            return if last == Logged::Delete(self.copies.version) { Check::Start } else { Check::Outdated };
-        }
         let is_written = written_until > self.last_update;
+        if self.copies.is_delete {
+            let is_last = last == Logged::Delete(self.copies.version) || last == Logged::Nothing && !is_written;
+            return if is_last { Check::Start } else { Check::Outdated };
+        }
         if is_written && matches!(last, Logged::Delete(_)) {
             return Check::Deleted;
         }
@@ -137,6 +138,10 @@ pub(crate) struct Summary {
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     queue: VecDeque<Repair>,
+    /// Taken from the queue in this round, but their objects are in use.
+    busy: Vec<Repair>,
+    /// The heads that were locked in the last round. New writes wait, or a busy object would never be free.
+    reserved: BTreeSet<HObject>,
     in_progress: BTreeMap<HObject, Repair>,
     progress: Option<Progress>,
     next_start: Option<Duration>,
@@ -158,11 +163,11 @@ pub(crate) struct Repairs {
 impl Repairs {
     pub fn is_idle(&self) -> bool {
         let has_writes = !self.stale_overlaps.is_empty() || !self.unrecorded.is_empty();
-        self.queue.is_empty() && self.in_progress.is_empty() && !has_writes
+        self.queue.is_empty() && self.busy.is_empty() && self.in_progress.is_empty() && !has_writes
     }
 
     pub fn is_queued(&self, soid: &HObject) -> bool {
-        self.queue.iter().any(|repair| repair.copies.soid == *soid)
+        self.queue.iter().chain(&self.busy).any(|repair| repair.copies.soid == *soid)
     }
 
     pub fn is_unrecoverable(&self, soid: &HObject) -> bool {
@@ -228,11 +233,13 @@ impl Repairs {
         self.queue.make_contiguous().sort_by_cached_key(order);
     }
 
-    /// Adds the clones that were made of a head since the scrub, with their versions: they have its bad copies too.
+    /// Adds the clones that were made of a head since the scrub, with their versions: they have its bad copies too. Each
+    /// resolves one deep error.
     pub fn add_clones(&mut self, head: &Repair, clones: Vec<(HObject, EVersion)>) {
         for (soid, version) in clones {
             self.begin(false, 1, 0);
-            self.queue.push_back(Repair::of_unreadable(BadCopies { soid, version, ..head.copies.clone() }, version));
+            let copies = BadCopies { soid, version, ..head.copies.clone() };
+            self.queue.push_back(Repair { deep: 1, ..Repair::of_unreadable(copies, version) });
         }
     }
 
@@ -246,12 +253,33 @@ impl Repairs {
         if self.in_progress.len() < IN_PROGRESS_MAX { self.queue.pop_front() } else { None }
     }
 
-    /// Puts repairs of objects that are in use back into the queue.
-    pub fn postpone(&mut self, busy: Vec<Repair>, now: Duration) {
-        if !busy.is_empty() {
+    /// The object of a repair is in use. `is_locked`: by a client.
+    pub fn postpone(&mut self, repair: Repair, is_locked: bool) {
+        self.reserved.extend(is_locked.then(|| repair.copies.soid.head()));
+        self.busy.push(repair);
+    }
+
+    /// Puts the postponed repairs back into the queue.
+    pub fn end_round(&mut self, now: Duration) {
+        if !self.busy.is_empty() {
             self.next_start = Some(now + RETRY);
-            self.queue.extend(busy);
+            self.queue.extend(self.busy.drain(..));
         }
+    }
+
+    pub fn is_reserved(&self, head: &HObject) -> bool {
+        self.reserved.contains(head)
+    }
+
+    /// Nobody holds the lock of a head any more.
+    pub fn freed(&mut self, head: &HObject) {
+        if self.is_reserved(head) {
+            self.start_at(Duration::ZERO);
+        }
+    }
+
+    pub fn take_reserved(&mut self) -> BTreeSet<HObject> {
+        std::mem::take(&mut self.reserved)
     }
 
     /// Overlaps that cannot be cleared now are tried again later.
