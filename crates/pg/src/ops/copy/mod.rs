@@ -123,15 +123,21 @@ impl Exec<'_, '_> {
         if left == 0 || piece.cursor.omap_complete || !piece.cursor.data_complete {
             return Ok(());
         }
-        if piece.cursor.omap_offset.is_empty() {
-            piece.omap_header = self.omap_header()?;
-        }
         let mut e = Encoder::new(0);
         let count_at = e.reserve_u32();
         let (mut count, mut last) = (0, None);
         let after = piece.cursor.omap_offset.clone();
+        if after.is_empty() {
+            piece.omap_header = self.omap_header()?;
+            // No scan finds the empty key, but the omap's digest covers it.
+            if let Some(value) = self.omap_values(std::slice::from_ref(&after))?.remove(&after) {
+                e.put(&after);
+                e.put(&value);
+                count += 1;
+            }
+        }
         let more = self.scan(after.as_bytes(), b"", u64::MAX, |key, value| {
-            let fits = (e.len() as u64) < left + 4;
+            let fits = last.is_none() || (e.len() as u64) < left + 4;
             if fits {
                 e.put(key);
                 e.put(value);

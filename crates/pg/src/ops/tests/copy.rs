@@ -38,6 +38,15 @@ fn a_copy_equals_its_source() {
 }
 
 #[test]
+fn a_copy_has_the_empty_key_of_an_omap() {
+    let (mut r, omap) = (Rig::new(), pairs(&[("", "v0"), ("k1", "v1")]));
+    assert_eq!(r.run("src", vec![encoded(op::OMAPSETVALS, &omap)]), 0);
+    assert_eq!(r.run("dst", vec![copy_from("src", 0)]), 0);
+    let all = encoded(op::OMAPGETVALSBYKEYS, &vec![ByteStr::from(""), "k1".into()]);
+    assert_eq!(r.one("dst", all).1, denc::to_bytes(&omap, 0));
+}
+
+#[test]
 fn a_copy_that_the_same_request_changes_gets_a_new_version() {
     let mut r = Rig::new();
     let source = r.reply("src", vec![write_full("x")]).expect("done").user_version;
