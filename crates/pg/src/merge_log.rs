@@ -81,7 +81,10 @@ pub fn merge_log(
         info.log_tail = log.tail;
     }
     let reported = (info.stats.reported_seq, info.stats.reported_epoch);
-    info.stats = their_info.stats.clone();
+    // A copy that is being backfilled counts only what it has.
+    if !info.is_incomplete() {
+        info.stats = their_info.stats.clone();
+    }
     info.stats.reported_seq = info.stats.reported_seq.max(reported.0);
     info.stats.reported_epoch = info.stats.reported_epoch.max(reported.1);
     info.hit_set = their_info.hit_set.clone();
@@ -230,6 +233,20 @@ mod tests {
         let (removed, missing) = follow(&mut mine, &theirs);
         assert_eq!(removed, []);
         assert_eq!(missing, [(object("a"), v(1, 1), v(2, 2)), (object("b"), EVersion::ZERO, v(2, 3))]);
+    }
+
+    /// Otherwise its OSD would reserve no space for the rest.
+    #[test]
+    fn a_copy_that_is_being_backfilled_counts_only_its_own_bytes() {
+        let old = write("a", v(1, 1), EVersion::ZERO);
+        let mut theirs = copy(vec![old.clone(), write("b", v(2, 2), EVersion::ZERO)]);
+        theirs.info.stats.stats.sum.num_bytes = 1000;
+        for (last_backfill, bytes) in [(object("a"), 0), (HObject::max(), 1000)] {
+            let mut mine = copy(vec![old.clone()]);
+            mine.info.last_backfill = last_backfill;
+            follow(&mut mine, &theirs);
+            assert_eq!(mine.info.stats.stats.sum.num_bytes, bytes);
+        }
     }
 
     #[test]

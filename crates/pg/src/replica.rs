@@ -198,7 +198,9 @@ impl Replica {
             }
             let removed = rewind_divergent(&mut pg.log, &mut pg.missing, &mut pg.info, m.info.last_update);
             pg.remove_objects(removed);
-            pg.info.stats = m.info.stats.clone();
+            if !pg.info.is_incomplete() {
+                pg.info.stats = m.info.stats.clone();
+            }
             pg.info.purged_snaps = m.info.purged_snaps.clone();
         }
         if let Some(lease) = &m.lease {
