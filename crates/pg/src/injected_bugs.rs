@@ -38,10 +38,12 @@ pub enum Bug {
     LostUpdate,
     /// Recovery passes on a copy that contradicts its digests.
     IgnoredDigests,
+    /// A replica serves a blocklisted client's successor while its primary still takes that client's writes.
+    UnfencedRead,
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 17] = [
+    pub const ALL: [(&str, Self); 18] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -59,6 +61,7 @@ impl Bug {
         ("forgotten-change", Self::ForgottenChange),
         ("lost-update", Self::LostUpdate),
         ("ignored-digests", Self::IgnoredDigests),
+        ("unfenced-read", Self::UnfencedRead),
     ];
 }
 

@@ -213,7 +213,9 @@ impl Leases {
     /// A replica serves no reads until its primary has this map too, and has sent all writes that it took from the clients that
     /// are shut out now. Otherwise their successors could read data that then changes. (Unlike Ceph.)
     pub fn blocklist_changed(&mut self, epoch: Epoch) {
-        (self.readable_until, self.blocklist_epoch) = (Duration::ZERO, epoch);
+        if !injected_bugs::has(Bug::UnfencedRead) {
+            (self.readable_until, self.blocklist_epoch) = (Duration::ZERO, epoch);
+        }
     }
 
     /// A member acknowledged a lease (in terms of our clock). Whether we may serve for longer now.

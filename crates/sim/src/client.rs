@@ -37,6 +37,8 @@ pub struct Mix {
     pub fills: bool,
     /// The percentage of these that write omap values, omap headers or attributes instead.
     pub fills_metadata: u64,
+    /// The percentage of operations that remove an object, in addition to the usual few.
+    pub removals: u64,
     /// The percentage of reads that any member of the PG may serve.
     pub balanced: u64,
 }
@@ -63,6 +65,7 @@ impl Default for Mix {
             calls: false,
             fills: false,
             fills_metadata: 0,
+            removals: 0,
             balanced: 50,
         }
     }
@@ -246,6 +249,9 @@ impl SimClient {
                 20..30 => vec![Action::Append(self.unique())],
                 _ => vec![self.filling_write(mix)],
             };
+        }
+        if mix.removals > 0 && self.rng.percent(mix.removals) {
+            return vec![Action::Remove];
         }
         if mix.calls && self.rng.percent(30) {
             return self.some_call(mix);

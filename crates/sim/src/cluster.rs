@@ -158,7 +158,7 @@ fn keyring(seed: u64, plan: &Plan) -> Keyring {
     let osds = (0..OSD_KEYS).map(|n| format!("osd.{n}"));
     let clients = (0..plan.clients).map(|n| format!("client.load{n}"));
     let others = ["mon.", "client.admin", "client.snapshots"].map(str::to_owned);
-    let added = ["copies", "watch0", "watch1", "watch2"].map(|name| format!("client.{name}"));
+    let added = ["copies", "watch0", "watch1", "watch2", "owner", "successor"].map(|name| format!("client.{name}"));
     for entity in others.into_iter().chain(osds).chain(clients).chain(added) {
         let caps = ["mon", "mgr", "osd"].map(|service| (service.to_owned(), "allow *".to_owned()));
         let key = CryptoKey::generate(KeyType::Aes, UTime::ZERO, &mut random);

@@ -32,6 +32,7 @@ pub mod scenario;
 pub mod sick_disk;
 pub mod snap_client;
 mod sockets;
+pub mod takeover;
 pub mod trace;
 pub mod watch_client;
 pub mod world;

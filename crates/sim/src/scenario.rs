@@ -15,6 +15,7 @@ use crate::invariants::{lost_writes, scrubs};
 use crate::maintenance::Maintenance;
 use crate::rng::Rng;
 use crate::sick_disk::{SickDisk, Victims};
+use crate::takeover::Takeovers;
 use crate::trace::Trace;
 use crate::world::FaultRates;
 
@@ -136,6 +137,10 @@ fn run_as(shape: Shape, seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -
             victims.prepare(&mut plan, &mut pools);
         }
     }
+    // In a long run, snapshots of the pool would make thousands of clones.
+    if seed % 17 < 4 && (shape == Shape::Usual || shape == Shape::Long && plan.mix.snaps != Snaps::OfPool) {
+        crowd(&mut plan, &mut rng);
+    }
     let mut shown = Shown(Cluster::with_trace(seed, &plan, trace), show);
     let c = &mut shown.0;
     c.world.note("seed", &format!("{plan:?} {pools:?}"));
@@ -155,6 +160,8 @@ struct Extras {
     copies: bool,
     /// Clients watch an object and notify each other.
     watches: bool,
+    /// Clients are blocklisted, and others take over their objects.
+    takeovers: bool,
     /// Pools reach their quotas.
     quotas: bool,
     /// Sessions between OSDs end although no map changes.
@@ -165,7 +172,7 @@ impl Extras {
     fn of(seed: u64) -> Self {
         let kind = seed % 5;
         let (calls, lost_sessions) = (matches!(kind, 0 | 1 | 4), kind == 3);
-        Self { calls, copies: kind == 0, watches: kind == 1, quotas: kind == 4, lost_sessions }
+        Self { calls, copies: kind == 0, watches: kind == 1, takeovers: kind == 2, quotas: kind == 4, lost_sessions }
     }
 }
 
@@ -255,6 +262,26 @@ fn lengthen(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
+/// PGs have dozens of objects, which come and go while recovery and backfill slowly pass over them.
+fn crowd(plan: &mut Plan, rng: &mut Rng) {
+    plan.mix.objects = rng.between(30, 120);
+    plan.mix.removals = 25;
+    plan.mix.think = Duration::from_millis(20) * plan.clients as u32;
+    let log = rng.pick(&["6", "40"]);
+    for (name, value) in [
+        ("osd_recovery_sleep", *rng.pick(&["0.02", "0.1"])),
+        ("osd_recovery_max_single_start", *rng.pick(&["1", "3"])),
+        ("osd_backfill_scan_min", "1"),
+        ("osd_backfill_scan_max", *rng.pick(&["2", "5"])),
+        ("osd_min_pg_log_entries", log),
+        ("osd_max_pg_log_entries", log),
+        ("osd_pg_log_trim_min", "1"),
+    ] {
+        plan.options.retain(|(n, _)| n != name);
+        plan.options.push((name.to_owned(), value.to_owned()));
+    }
+}
+
 fn shrink_disks(plan: &mut Plan, seed: u64) {
     (plan.model_disks, plan.model_disk_bytes) = (true, Some(32 << 20));
     let think = Duration::from_millis(40) * plan.clients as u32;
@@ -283,6 +310,7 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     let snapshots = (snaps == Snaps::OfPool).then(|| c.start_snapshots(0));
     let copies = extras.copies.then(|| c.start_copies(0));
     let watches = extras.watches.then(|| c.start_watches(0));
+    let mut takeovers = Takeovers::default();
     let mut faults = Faults::new(c, rng);
     if extras.quotas {
         faults.reach_quotas();
@@ -304,6 +332,15 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     for _ in 0..steps {
         if extras.lost_sessions {
             c.world.lose_sessions(20);
+        }
+        if extras.takeovers {
+            takeovers.begin(c, Duration::from_millis(rng.between(100, 8_000)));
+            // It does not get the next maps, or its writes arrive late.
+            if let Some(owner) = takeovers.owner().filter(|_| rng.percent(30)) {
+                c.run(1);
+                let others = if rng.percent(50) { c.mons.clone() } else { vec![*rng.pick(&c.osds)] };
+                c.world.cut(&[owner], &others);
+            }
         }
         match maintenance.as_mut().filter(|_| rng.percent(35)) {
             Some(maintenance) => maintenance.one(c, rng),
@@ -356,6 +393,7 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     if let Some(work) = &watches {
         c.end_watches(work, 0);
     }
+    takeovers.end(c);
     c.settle();
     if !matches!(shape, Shape::Sick(_)) {
         scrubs::found_nothing(&c.world);

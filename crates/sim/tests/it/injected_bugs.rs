@@ -194,6 +194,12 @@ fn a_watch_that_is_forgotten_is_found() {
 }
 
 #[test]
+fn a_read_before_the_last_write_of_a_blocklisted_client_is_found() {
+    let found = found_by(Bug::UnfencedRead, |seed| _ = crate::takeovers::run(seed));
+    assert!(found.contains("changed after its takeover"), "{found}");
+}
+
+#[test]
 fn a_write_to_a_disk_without_space_is_found() {
     let found = found_by(Bug::IgnoredSpace, crate::full::run);
     assert!(found.contains("does not fit on its disk"), "{found}");

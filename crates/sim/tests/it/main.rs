@@ -24,6 +24,7 @@ mod scenarios;
 mod seeds;
 mod sharing;
 mod snapshots;
+mod takeovers;
 mod watches;
 
 #[global_allocator]
