@@ -92,8 +92,9 @@ impl PgLog {
 
     /// About how much memory it takes.
     pub fn bytes(&self) -> usize {
-        let requests = self.requests.get().map_or(0, HashMap::capacity) * size_of::<(OsdReqId, EVersion)>();
-        let hashes = self.hashes.get().map_or(0, HashMap::capacity) * size_of::<(u32, u32)>();
+        // Not the capacity of the tables, which depends on the random seeds of their hashes.
+        let requests = self.requests.get().map_or(0, HashMap::len) * size_of::<(OsdReqId, EVersion)>();
+        let hashes = self.hashes.get().map_or(0, HashMap::len) * size_of::<(u32, u32)>();
         let records = self.entries.len() * size_of::<LogEntry>() + self.dups.len() * size_of::<LogDup>();
         records + self.name_bytes + requests + hashes
     }
