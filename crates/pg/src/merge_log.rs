@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{EVersion, Epoch, HObject, LogEntry, PgInfo, PgLogData};
+use types::{EVersion, HObject, LogEntry, PgHistory, PgInfo, PgLogData};
 
 use crate::log::PgLog;
 use crate::missing::Missing;
@@ -38,7 +38,7 @@ fn check_overlap(log: &PgLog, theirs: &PgLogData) -> Result<(), NoOverlap> {
 /// trimmed. That is not true for an OSD that wrote alone, was declared lost, and comes back. After a split that write
 /// may have gone to another PG with its object; then we do as Ceph, unless it is later than `their_tail`. That is where the
 /// sender's whole log begins, so the write is one of this PG.
-pub fn common_point(log: &PgLog, theirs: &PgLogData, their_tail: EVersion, split: Epoch) -> Option<EVersion> {
+pub fn common_point(log: &PgLog, theirs: &PgLogData, their_tail: EVersion, history: &PgHistory) -> Option<EVersion> {
     if log.head == theirs.head {
         // Neither may have an entry of it, if that went to another PG with a split.
         return Some(log.head);
@@ -52,7 +52,9 @@ pub fn common_point(log: &PgLog, theirs: &PgLogData, their_tail: EVersion, split
     }
     let here = limit == log.tail || log.find(limit).is_some();
     let there = limit == theirs.tail || theirs.log.iter().any(|e| e.version == limit);
-    let may_have_left = limit.epoch < split && (here || limit <= their_tail);
+    // A write from before `force-create-pg` was never in the other log.
+    let is_before_split = (history.epoch_pool_created..history.last_epoch_split).contains(&limit.epoch);
+    let may_have_left = is_before_split && (here || limit <= their_tail);
     (here && there || may_have_left).then_some(limit)
 }
 
@@ -72,7 +74,7 @@ pub fn merge_log(
     let no_overlap =
         NoOverlap { ours_tail: log.tail, ours_head: log.head, theirs_tail: theirs.tail, theirs_head: theirs.head };
     // The primary has decided that the logs can be joined.
-    let cut = common_point(log, &theirs, theirs.tail, info.history.last_epoch_split).ok_or(no_overlap)?;
+    let cut = common_point(log, &theirs, theirs.tail, &info.history).ok_or(no_overlap)?;
     let mut removed = Vec::new();
     let our_tail = log.tail;
     let (older, newer): (Vec<LogEntry>, Vec<LogEntry>) = theirs.log.into_iter().partition(|e| e.version <= our_tail);
@@ -126,7 +128,7 @@ pub fn replica_missing(log: &PgLog, their_info: &mut PgInfo, theirs: &PgLogData,
         // Our log does not reach it: it can only be backfilled, but may have objects that others lack.
         return true;
     }
-    let Some(common) = common_point(log, theirs, their_info.log_tail, their_info.history.last_epoch_split) else {
+    let Some(common) = common_point(log, theirs, their_info.log_tail, &their_info.history) else {
         return false;
     };
     let split = theirs.log.iter().position(|e| e.version > common).unwrap_or(theirs.log.len());
@@ -316,7 +318,7 @@ mod tests {
         let mine = copy(vec![old.clone(), write("a", v(4, 2), v(3, 1))]);
         let theirs = copy(vec![old, write("a", v(5, 2), v(3, 1))]);
         let data = theirs.log.copy_after(EVersion::ZERO);
-        assert_eq!(common_point(&mine.log, &data, data.tail, 0), Some(v(3, 1)));
+        assert_eq!(common_point(&mine.log, &data, data.tail, &PgHistory::default()), Some(v(3, 1)));
     }
 
     #[test]
@@ -324,8 +326,11 @@ mod tests {
         let mine = copy(vec![write("a", v(3, 1), EVersion::ZERO), write("a", v(9, 2), v(3, 1))]);
         let mut theirs = PgLogData { tail: v(5, 8), head: v(5, 9), ..PgLogData::default() };
         theirs.log.extend([write("a", v(5, 9), v(5, 8))]);
-        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, 0), None);
-        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, 6), Some(v(5, 8)));
+        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, &PgHistory::default()), None);
+        let split = PgHistory { last_epoch_split: 6, ..PgHistory::default() };
+        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, &split), Some(v(5, 8)));
+        let created_again = PgHistory { epoch_pool_created: 6, last_epoch_split: 8, ..split };
+        assert_eq!(common_point(&mine.log, &theirs, theirs.tail, &created_again), None);
     }
 
     #[test]

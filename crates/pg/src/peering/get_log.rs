@@ -166,7 +166,7 @@ impl Primary {
             return false;
         }
         let theirs = m.info;
-        if common_point(&pg.log, &m.log, theirs.log_tail, pg.info.history.last_epoch_split).is_none() {
+        if common_point(&pg.log, &m.log, theirs.log_tail, &pg.info.history).is_none() {
             let ours = pg.info.clone();
             pg.note_cut_off(env, pg.whoami, &ours);
             // The next primary must know that too, or it would ask us to lead again.
@@ -198,8 +198,9 @@ impl Primary {
 impl PgCopy {
     /// Whether the part of a log that was sent has no write in common with ours, though its older part may.
     pub(super) fn needs_more_of(&self, m: &MOSDPGLog) -> bool {
-        let split = self.info.history.last_epoch_split.max(m.info.history.last_epoch_split);
-        m.log.tail > m.info.log_tail && common_point(&self.log, &m.log, m.info.log_tail, split).is_none()
+        let mut history = self.info.history.clone();
+        history.merge(&m.info.history);
+        m.log.tail > m.info.log_tail && common_point(&self.log, &m.log, m.info.log_tail, &history).is_none()
     }
 
     /// OSDs whose logs do not join the authoritative one, and that still have those logs.
