@@ -182,10 +182,12 @@ impl Osd {
             return;
         }
         self.share_map(cx, conn, needs);
-        if !self.pgs.contains_key(&id) {
+        let pg = self.pgs.get(&id);
+        let remains = pg.and_then(Pg::remains);
+        if pg.is_none() || remains.is_some() {
             let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
-            match pg::stray_message(&mut self.env(cx, &map), from, &msg) {
-                Stray::Create => self.create_pg_for_peer(cx, id, &msg),
+            match pg::stray_message(&mut self.env(cx, &map), &msg, remains.as_ref()) {
+                Stray::Create => self.create_pg_for_peer(cx, id, &msg, remains),
                 Stray::Reply(reply) => return self.send_osd(cx, from, *reply, None),
                 Stray::Ignore => return,
             }
@@ -321,7 +323,7 @@ mod tests {
         let mut info = PgInfo::new(absent());
         info.history.same_interval_since = 2;
         let notify = PgNotify { query_epoch: 2, epoch_sent: 2, info, ..PgNotify::default() };
-        osd.create_pg_for_peer(cx, absent(), &MOSDPGNotify2 { spgid: absent(), notify }.into());
+        osd.create_pg_for_peer(cx, absent(), &MOSDPGNotify2 { spgid: absent(), notify }.into(), None);
     }
 
     /// Without a history, it would go active empty.
@@ -333,7 +335,7 @@ mod tests {
         let notify = PgNotify { query_epoch: 2, epoch_sent: 2, info: info.clone(), ..PgNotify::default() };
         let log = messages::MOSDPGLog { epoch: 2, query_epoch: 2, info, ..Default::default() };
         for answer in [MOSDPGNotify2 { spgid: absent(), notify }.into(), log.into()] {
-            assert!(matches!(pg::stray_message(&mut osd.env(cx, &map), 1, &answer), Stray::Ignore));
+            assert!(matches!(pg::stray_message(&mut osd.env(cx, &map), &answer, None), Stray::Ignore));
         }
     }
 

@@ -11,7 +11,7 @@ use node::{Dest, Endpoint, Now, Output, Token};
 use os::{Coll, Transaction};
 use osdmap::OsdMap;
 use pg::{Env, Pg, PgOutput};
-use types::{EntityName, Epoch, OsdId, SpgId, error_chain};
+use types::{EntityName, Epoch, OsdId, PgInfo, SpgId, error_chain};
 
 use crate::context::Cx;
 use crate::{Osd, Timer, copy_from};
@@ -58,6 +58,10 @@ impl Osd {
         }
         if pg.wants_to_delete(cx.now) {
             self.removals.request(id, pg.holds_messages());
+        }
+        if pg.holds_messages() && pg.remains().is_some() {
+            let held = pg.take_held();
+            self.deliver_again(cx.now, held);
         }
         for next in self.scrubs.take_granted() {
             self.timers.set(Timer::Pg(next), cx.now.mono);
@@ -147,16 +151,21 @@ impl Osd {
         }
     }
 
+    /// Messages that a copy has held while it was being deleted.
+    fn deliver_again(&mut self, now: Now, held: impl Iterator<Item = (OsdId, Message)>) {
+        for (from, msg) in held {
+            let name = EntityName::osd(from);
+            let conn = self.conns.iter().find(|(_, c)| c.via == Endpoint::Cluster && c.peer().name == name);
+            if let Some(conn) = conn.map(|(id, _)| *id) {
+                self.deferred.push(conn, msg, now);
+                self.deferred.retry_soon();
+            }
+        }
+    }
+
     pub(crate) fn forget_pg(&mut self, now: Now, id: SpgId) {
         if let Some(mut pg) = self.pgs.remove(&id) {
-            for (from, msg) in pg.take_held() {
-                let name = EntityName::osd(from);
-                let conn = self.conns.iter().find(|(_, c)| c.via == Endpoint::Cluster && c.peer().name == name);
-                if let Some(conn) = conn.map(|(id, _)| *id) {
-                    self.deferred.push(conn, msg, now);
-                    self.deferred.retry_soon();
-                }
-            }
+            self.deliver_again(now, pg.take_held());
         }
         self.run_queue.remove(&id);
         self.timers.cancel(&Timer::Pg(id));
@@ -274,8 +283,11 @@ impl Osd {
     }
 
     /// A peer sent a message for a PG that has to be created first.
-    pub(crate) fn create_pg_for_peer(&mut self, cx: &mut Cx, id: SpgId, msg: &Message) {
-        self.add_new_pg(cx, id, |env, maps| Pg::create_for_peer(id, env, msg, maps));
+    pub(crate) fn create_pg_for_peer(&mut self, cx: &mut Cx, id: SpgId, msg: &Message, remains: Option<PgInfo>) {
+        if remains.is_some() {
+            self.forget_pg(cx.now, id);
+        }
+        self.add_new_pg(cx, id, |env, maps| Pg::create_for_peer(id, env, msg, remains, maps));
     }
 
     /// Adds the PG that `create` makes from the stored maps. If one of them is damaged, the OSD ends instead: the PG would not

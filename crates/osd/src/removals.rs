@@ -2,7 +2,7 @@
 //!
 //! Only a few batches are uncommitted at a time, however many PGs are being deleted. Otherwise the removal of a large pool
 //! would keep the OSD from its clients and heartbeats for seconds, and pile up changes in memory. PGs are deleted one after
-//! the other, first those that are needed here again: their peering waits for that.
+//! the other, first those for which another OSD waits.
 
 use std::collections::{BTreeSet, VecDeque};
 

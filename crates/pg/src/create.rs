@@ -38,32 +38,34 @@ impl Pg {
             last_clean_scrub_stamp: stamp,
             ..PgHistory::default()
         };
-        Self::create_with(id, env, history, PastIntervals::default(), created, maps)
+        Self::create_with(id, env, (history, PastIntervals::default()), None, created, maps)
     }
 
     /// Creates a PG because a peer's message (see [`crate::stray_message`]) assumes that it exists. As in
-    /// [`Self::create`], `maps` provides the maps since the epoch of the message.
+    /// [`Self::create`], `maps` provides the maps since the epoch of the message. It takes over the [`Self::remains`] of an
+    /// old copy, which the caller drops.
     pub fn create_for_peer(
         id: SpgId,
         env: &mut Env,
         msg: &Message,
+        remains: Option<PgInfo>,
         maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>,
     ) -> Self {
         let epoch = crate::route::creation_epoch(msg).unwrap_or(env.map.epoch);
-        let (history, past) = match &msg.body {
+        let known = match &msg.body {
             Body::MOSDPGNotify2(m) => (m.notify.info.history.clone(), m.notify.past_intervals.clone()),
             Body::MOSDPGLog(m) => (m.info.history.clone(), m.past_intervals.clone()),
             _ => Default::default(),
         };
-        Self::create_with(id, env, history, past, epoch, maps)
+        Self::create_with(id, env, known, remains, epoch, maps)
     }
 
     /// Creates an empty PG with the history as of epoch `since`, and brings it to `env.map`.
     fn create_with(
         id: SpgId,
         env: &mut Env,
-        mut history: PgHistory,
-        mut past: PastIntervals,
+        (mut history, mut past): (PgHistory, PastIntervals),
+        remains: Option<PgInfo>,
         since: Epoch,
         maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>,
     ) -> Self {
@@ -90,11 +92,15 @@ impl Pg {
             }
             last = Some((map, now));
         }
-        let info = PgInfo { history, ..PgInfo::new(id) };
+        let has_remains = remains.is_some();
+        let info = PgInfo { history, ..remains.unwrap_or_else(|| PgInfo::new(id)) };
         let mut pg = PgCopy::new(id, env, info);
         pg.past = past;
         pg.last_peering_reset = reset;
-        pg.make_collections();
+        match has_remains {
+            true => pg.reuse_collection(),
+            false => pg.make_collections(),
+        }
         pg.note_mapping(pg.info.history.same_interval_since);
         let mut pg = Self::with_role(pg);
         pg.begin(env);
@@ -121,14 +127,14 @@ impl Pg {
         pg.missing = stored.missing;
         pg.load_purged_snaps(stored.recently_purged);
         pg.persisted_epoch = stored.epoch;
-        if !stored.deleting {
+        if stored.deleting.is_none() {
             pg.drop_leftovers(env)?;
             pg.verify_missing(env);
             pg.show_missing();
         }
         let mut pg = Self::with_role(pg);
-        if stored.deleting {
-            pg.start_delete(env);
+        if let Some(leftovers) = stored.deleting {
+            pg.start_delete(env, leftovers);
             pg.skip_deleted(env.store);
         }
         pg.begin(env);
@@ -154,6 +160,13 @@ impl PgCopy {
         self.txn.push(TxOp::MkColl { coll, bits: self.id.pgid.split_bits(self.pool.pg_num) });
         self.txn.push(TxOp::MkColl { coll: Coll::Temp(self.id), bits: 0 });
         self.txn.push(TxOp::Touch { coll, oid: GHObject::pgmeta(self.id.pgid) });
+        self.dirty = Dirty { info: true, big: true, ..Dirty::default() };
+    }
+
+    /// The same if an old copy has left its collection, with objects.
+    fn reuse_collection(&mut self) {
+        self.txn.push(TxOp::MkColl { coll: Coll::Temp(self.id), bits: 0 });
+        persist::clear_metadata(self.id, &mut self.txn);
         self.dirty = Dirty { info: true, big: true, ..Dirty::default() };
     }
 

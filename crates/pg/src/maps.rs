@@ -7,6 +7,7 @@ use types::{Epoch, PgPool, osdmap_flag};
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
 use crate::interval::{UpActing, is_new_interval, note_past_interval, note_skipped_maps};
+use crate::persist::Leftovers;
 use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};
 
@@ -21,7 +22,7 @@ impl Pg {
             pg.pool = pool.clone();
         }
         if !self.has_part() {
-            // A deletion is completed whatever the maps say; if the PG belongs here again, it is created from scratch.
+            // If the PG belongs here again, the OSD creates a new copy.
             let children = self.split_off(env, &last);
             self.finish(env);
             return children;
@@ -120,7 +121,7 @@ impl Pg {
     fn start(&mut self, env: &mut Env) {
         self.pg.started_since = env.now.wall;
         if self.pg.map.pool(self.pg.id.pgid.pool).is_none() {
-            self.start_delete(env);
+            self.start_delete(env, Leftovers::Whole);
         } else {
             match &mut self.role {
                 Role::Primary(p) => p.start_peering(&mut self.pg, env),

@@ -8,7 +8,7 @@
 //! | `_biginfo` | `past_intervals` |
 //! | `_epoch` | the map epoch at which the PG stands (u32) |
 //! | `_purged` | the snapshots that left the map's queue last (`interval_set`); may be absent or incomplete |
-//! | `_deleting` | nothing; this copy is on its way out, and what is left of it is of no use |
+//! | `_deleting` | this copy is on its way out; see [`Leftovers`] |
 //! | `EPOCH.VERSION` | a log entry |
 //! | `dup_EPOCH.VERSION/REQUEST` | what is left of a trimmed one |
 //! | `missing/OBJECT` | the object (`hobject_t`) and a `pg_missing_item`; OBJECT is its encoding, so unique |
@@ -174,10 +174,23 @@ pub fn clear_metadata(id: SpgId, txn: &mut Transaction) {
     txn.push(TxOp::OmapClear { coll, oid });
 }
 
+/// The objects of a copy that is being deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leftovers {
+    /// Each has the contents of its version.
+    Whole,
+    /// An import may have been interrupted within one of them.
+    MayBeTorn,
+}
+
+/// The value of the mark for [`Leftovers::Whole`]. Otherwise it is empty, as earlier releases always write it.
+const WHOLE: &[u8] = &[1];
+
 /// Marks the copy as being deleted, so that it does not look complete after a crash.
-pub fn mark_deleting(id: SpgId, txn: &mut Transaction) {
+pub fn mark_deleting(id: SpgId, leftovers: Leftovers, txn: &mut Transaction) {
     let (coll, oid) = pgmeta(id);
-    txn.push(TxOp::OmapSet { coll, oid, keys: [(DELETING.into(), Bytes::new())].into() });
+    let value = if leftovers == Leftovers::Whole { Bytes::from_static(WHOLE) } else { Bytes::new() };
+    txn.push(TxOp::OmapSet { coll, oid, keys: [(DELETING.into(), value)].into() });
 }
 
 /// The copy is complete and valid from now on.
@@ -204,7 +217,7 @@ pub fn write_purged(id: SpgId, snaps: &IntervalSet, txn: &mut Transaction) {
 /// What was stored.
 #[derive(Debug)]
 pub struct Stored {
-    pub deleting: bool,
+    pub deleting: Option<Leftovers>,
     pub epoch: Epoch,
     pub info: PgInfo,
     pub past: PastIntervals,
@@ -256,7 +269,8 @@ pub fn read(id: SpgId, store: &dyn ObjectRead) -> Result<Stored, LoadError> {
             break;
         }
     }
-    let deleting = named.contains_key(DELETING.as_bytes());
+    let leftovers = |mark: &Bytes| if mark == WHOLE { Leftovers::Whole } else { Leftovers::MayBeTorn };
+    let deleting = named.get(DELETING.as_bytes()).map(leftovers);
     // The PG can do without them.
     let recently_purged =
         named.remove(PURGED.as_bytes()).and_then(|raw| denc::from_bytes(raw).ok()).unwrap_or_default();

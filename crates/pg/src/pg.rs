@@ -140,17 +140,13 @@ impl Pg {
 
     /// A stray that is being deleted tells those who ask that it has nothing. Their peering would otherwise wait for its end.
     pub(crate) fn answer_while_deleting(&mut self, env: &mut Env) {
-        if !self.is_deleting() || self.pg.waiting_for_map.is_empty() {
+        if !self.is_deleting() || self.pg.waiting_for_map.is_empty() || self.pg.is_mapped_here() {
             return;
         }
-        let pg = &mut self.pg;
-        let members = pg.map.pg_to_up_acting(pg.id.pgid);
-        if members.up.contains(&pg.whoami) || members.acting.contains(&pg.whoami) {
-            return;
-        }
-        pg.waiting_for_map.retain(|(from, msg)| match &msg.body {
+        let remains = self.pg.info_of_remains();
+        self.pg.waiting_for_map.retain(|(from, msg)| match &msg.body {
             Body::MOSDPGQuery2(m) if m.query.epoch_sent <= env.map.epoch => {
-                env.send_osd(*from, crate::route::nothing_here(env, m.spgid, &m.query));
+                env.send_osd(*from, crate::route::nothing_here(env, m.spgid, &m.query, Some(&remains)));
                 false
             }
             _ => true,
@@ -158,7 +154,7 @@ impl Pg {
     }
 
     /// Messages that arrived while the PG was being deleted, for a PG that is created afterwards.
-    pub fn take_held(&mut self) -> impl Iterator<Item = (OsdId, Message)> {
+    pub fn take_held(&mut self) -> impl Iterator<Item = (OsdId, Message)> + use<> {
         std::mem::take(&mut self.pg.waiting_for_map).into_iter()
     }
 

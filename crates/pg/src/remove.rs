@@ -3,18 +3,21 @@
 //!
 //! First the copy is marked as invalid (nothing backfilled, no log), so that after a crash in the middle the rest is
 //! not taken for the PG.
+//!
+//! If the PG belongs here again meanwhile, its peering does not wait for the end: a new copy takes over the [remains](Pg::remains)
+//! and is backfilled, which keeps the objects that are still up to date.
 
 use std::time::Duration;
 
 use node::{Now, Token};
 use os::{Access, AccessKind, Coll, ObjectRead, TxOp};
-use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals};
+use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgInfo};
 
 use crate::accesses;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
 use crate::ops::SHARED_PART;
-use crate::persist::{clear_metadata, mark_deleting, write_epoch};
+use crate::persist::{Leftovers, clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
 use crate::prefetch::Prefetch;
 use crate::replica;
@@ -38,6 +41,7 @@ pub(crate) struct Deleting {
     since_pause: usize,
     /// The last listing has failed.
     is_stuck: bool,
+    leftovers: Leftovers,
     prefetch: Prefetch,
 }
 
@@ -48,11 +52,11 @@ impl Pg {
         let needed = pg.is_acting(pg.whoami) || pg.is_up_member(pg.whoami);
         let stray = matches!(&self.role, Role::Replica(r) if r.phase == replica::Phase::Stray);
         if !pg.is_stale(from, epoch) && !needed && stray {
-            self.start_delete(env);
+            self.start_delete(env, Leftovers::Whole);
         }
     }
 
-    pub(crate) fn start_delete(&mut self, env: &mut Env) {
+    pub(crate) fn start_delete(&mut self, env: &mut Env, leftovers: Leftovers) {
         let pg = &mut self.pg;
         pg.recall_ops_for_later_maps(env);
         pg.info.last_backfill = HObject::min();
@@ -65,11 +69,11 @@ impl Pg {
         pg.past = PastIntervals::default();
         pg.dirty.big = true;
         pg.write_metadata();
-        mark_deleting(pg.id, &mut pg.txn);
+        mark_deleting(pg.id, leftovers, &mut pg.txn);
         let colls = vec![Coll::Temp(pg.id), pg.coll()];
         let (next, prefetch) = (GHObject::min(), Prefetch::default());
-        self.role =
-            Role::Deleting(Deleting { colls, next, not_before: None, since_pause: 0, is_stuck: false, prefetch });
+        let deleting = Deleting { colls, next, not_before: None, since_pause: 0, is_stuck: false, leftovers, prefetch };
+        self.role = Role::Deleting(deleting);
         self.pg.entered(env, self.state_name());
     }
 
@@ -83,6 +87,19 @@ impl Pg {
     /// Whether the copy is being deleted.
     pub fn is_deleting(&self) -> bool {
         matches!(self.role, Role::Deleting(_))
+    }
+
+    /// The info with which a new copy takes over, if this one is being deleted although the PG belongs here again. The OSD
+    /// then treats the PG as absent.
+    pub fn remains(&self) -> Option<PgInfo> {
+        let (Role::Deleting(d), pg) = (&self.role, &self.pg) else { return None };
+        let is_usable = d.leftovers == Leftovers::Whole && !d.is_stuck && d.colls == [pg.coll()];
+        (is_usable && pg.is_mapped_here()).then(|| pg.info_of_remains())
+    }
+
+    /// What its objects are like, if the copy is being deleted.
+    pub(crate) fn leftovers(&self) -> Option<Leftovers> {
+        if let Role::Deleting(d) = &self.role { Some(d.leftovers) } else { None }
     }
 
     /// Whether [`Self::delete_some`] would do something now. The OSD decides when to call that.
@@ -117,9 +134,13 @@ impl Pg {
     }
 
     /// A merge brought in objects that have to be deleted as well.
-    pub(crate) fn delete_from_the_start(&mut self) {
+    pub(crate) fn delete_from_the_start(&mut self, sources: &[Self]) {
         if let Role::Deleting(d) = &mut self.role {
             d.next = GHObject::min();
+            if sources.iter().any(|source| source.leftovers() == Some(Leftovers::MayBeTorn)) {
+                d.leftovers = Leftovers::MayBeTorn;
+                mark_deleting(self.pg.id, d.leftovers, &mut self.pg.txn);
+            }
         }
     }
 
@@ -169,9 +190,7 @@ impl Deleting {
                 // Until all is gone, the copy must not count as removed.
                 self.not_before = Some(env.now.mono + RETRY);
                 let text = format!("{} cannot be deleted: {e}", pg.id.pgid);
-                let mapping = pg.map.pg_to_up_acting(pg.id.pgid);
-                let is_awaited = mapping.up.contains(&pg.whoami) || mapping.acting.contains(&pg.whoami);
-                if std::mem::replace(&mut self.is_stuck, true) && is_awaited {
+                if std::mem::replace(&mut self.is_stuck, true) && pg.is_mapped_here() {
                     let why = format!("{text}; the PG belongs here again, and can only peer without this OSD");
                     env.out.push(PgOutput::DiskFails { why });
                 }
@@ -192,10 +211,9 @@ impl Deleting {
         self.not_before = None;
         if next.is_none() || self.since_pause >= env.cfg.target_transaction_size {
             self.since_pause = 0;
-            // If the PG belongs here again, its peering waits for us.
-            let is_awaited = pg.map.pg_to_up_acting(pg.id.pgid).up.contains(&pg.whoami);
-            self.not_before =
-                (!env.cfg.delete_sleep.is_zero() && !is_awaited).then(|| env.now.mono + env.cfg.delete_sleep);
+            // If the PG belongs here again, its peering may wait for us.
+            let pauses = !env.cfg.delete_sleep.is_zero() && !pg.is_mapped_here();
+            self.not_before = pauses.then(|| env.now.mono + env.cfg.delete_sleep);
         }
         for oid in objects.into_iter().filter(|o| next.is_none() || !o.is_pgmeta()) {
             pg.txn.push(TxOp::Remove { coll, oid });
@@ -219,6 +237,20 @@ impl Deleting {
 }
 
 impl PgCopy {
+    /// What others are told of a copy that is being deleted: it has nothing, and can only be backfilled.
+    pub(crate) fn info_of_remains(&self) -> PgInfo {
+        let mut info = PgInfo { last_backfill: HObject::min(), ..PgInfo::new(self.id) };
+        // As in Ceph. If backfill reserved all of its space again, the remains could keep it from ever starting.
+        info.stats.stats.sum.num_bytes = self.info.stats.stats.sum.num_bytes;
+        info
+    }
+
+    /// Whether the map has this OSD in the up or acting set. A copy that is being deleted does not follow these sets.
+    pub(crate) fn is_mapped_here(&self) -> bool {
+        let mapping = self.map.pg_to_up_acting(self.id.pgid);
+        mapping.up.contains(&self.whoami) || mapping.acting.contains(&self.whoami)
+    }
+
     /// Shortens a batch of large objects, or of clones with many snapshots. `next` is where the batch after it begins.
     fn shorten_batch(
         &self,

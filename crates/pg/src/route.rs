@@ -1,7 +1,7 @@
 //! Which PG a message is for, which map it needs, and what to do if the PG is not here.
 
 use messages::{Body, MOSDPGLog, MOSDPGNotify2, Message};
-use types::{Epoch, OsdId, PgInfo, PgNotify, PgQuery, PgQueryKind, SpgId};
+use types::{Epoch, PgInfo, PgNotify, PgQuery, PgQueryKind, SpgId};
 
 use crate::env::Env;
 
@@ -58,21 +58,22 @@ pub enum Stray {
 }
 
 /// Decides on a peer's message for a PG that is not here (Ceph: OSD::handle_pg_query_nopg, and
-/// `PGPeeringEvent::create_info`). `env.map` must be at the epoch that [`route`] names or later.
-pub fn stray_message(env: &mut Env, _from: OsdId, msg: &Message) -> Stray {
+/// `PGPeeringEvent::create_info`). `env.map` must be at the epoch that [`route`] names or later. `remains` are
+/// [those](crate::Pg::remains) of an old copy.
+pub fn stray_message(env: &mut Env, msg: &Message, remains: Option<&PgInfo>) -> Stray {
     // A PG that is made from [`nothing_here`] would know of no earlier interval, and go active without its objects.
     let may_create =
         |pgid, info: &PgInfo| env.map.pg_exists(pgid) && (!info.dne() || info.history.same_interval_since > 0);
     match &msg.body {
         Body::MOSDPGNotify2(m) if may_create(m.spgid.pgid, &m.notify.info) => Stray::Create,
         Body::MOSDPGLog(m) if may_create(m.spgid().pgid, &m.info) => Stray::Create,
-        Body::MOSDPGQuery2(m) => Stray::Reply(Box::new(nothing_here(env, m.spgid, &m.query))),
+        Body::MOSDPGQuery2(m) => Stray::Reply(Box::new(nothing_here(env, m.spgid, &m.query, remains))),
         _ => Stray::Ignore,
     }
 }
 
-pub(crate) fn nothing_here(env: &Env, pgid: SpgId, query: &PgQuery) -> Message {
-    let info = PgInfo::new(pgid);
+pub(crate) fn nothing_here(env: &Env, pgid: SpgId, query: &PgQuery, remains: Option<&PgInfo>) -> Message {
+    let info = remains.cloned().unwrap_or_else(|| PgInfo::new(pgid));
     let epoch = env.map.epoch;
     match query.kind {
         PgQueryKind::Info => {

@@ -262,7 +262,7 @@ fn lengthen(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// PGs have dozens of objects, which come and go while recovery and backfill slowly pass over them.
+/// PGs have dozens of objects, which come and go while recovery, backfill and deletion slowly pass over them.
 fn crowd(plan: &mut Plan, rng: &mut Rng) {
     plan.mix.objects = rng.between(30, 120);
     plan.mix.removals = 25;
@@ -271,6 +271,8 @@ fn crowd(plan: &mut Plan, rng: &mut Rng) {
     for (name, value) in [
         ("osd_recovery_sleep", *rng.pick(&["0.02", "0.1"])),
         ("osd_recovery_max_single_start", *rng.pick(&["1", "3"])),
+        ("osd_delete_sleep", *rng.pick(&["0", "0.5"])),
+        ("osd_target_transaction_size", "2"),
         ("osd_backfill_scan_min", "1"),
         ("osd_backfill_scan_max", *rng.pick(&["2", "5"])),
         ("osd_min_pg_log_entries", log),

@@ -50,7 +50,7 @@ pub struct Exported {
 pub fn export(store: &dyn ObjectRead, head: Head, out: impl Write) -> Result<Exported, ExportError> {
     let id = head.pgid;
     let stored = persist::read(id, store)?;
-    if stored.deleting {
+    if stored.deleting.is_some() {
         return Err(ExportError::Deleting(id));
     }
     let head = Head { epoch: stored.epoch, last_update: stored.info.last_update, ..head };

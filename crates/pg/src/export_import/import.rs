@@ -10,7 +10,7 @@ use super::for_each_object;
 use super::format::{FileError, Frame, Frames, Totals};
 use super::known_blocks::KnownBlocks;
 use crate::object::OI_ATTR;
-use crate::persist::{self, Dirty, Parts};
+use crate::persist::{self, Dirty, Leftovers, Parts};
 use crate::pg::LoadError;
 use crate::snap_map::SnapMap;
 
@@ -66,7 +66,7 @@ pub fn import(
     };
     importer.txn.push(TxOp::MkColl { coll, bits });
     // The mark and the PG's metadata go into one transaction, before any object.
-    persist::mark_deleting(id, &mut importer.txn);
+    persist::mark_deleting(id, Leftovers::MayBeTorn, &mut importer.txn);
     let mut skipped = Vec::new();
     let mut begun = false;
     while let Some(frame) = frames.next()? {
@@ -228,7 +228,7 @@ pub fn bytes_in(txn: &Transaction) -> u64 {
 pub fn remove_pg(id: SpgId, store: &dyn ObjectRead, submit: &mut Submit<'_>) -> Result<u64, ImportError> {
     let coll = Coll::Pg(id);
     let mut txn = Transaction::new();
-    persist::mark_deleting(id, &mut txn);
+    persist::mark_deleting(id, Leftovers::MayBeTorn, &mut txn);
     submit(txn).map_err(ImportError::Submit)?;
     let mut removed = 0;
     for coll in [Coll::Temp(id), coll] {

@@ -42,7 +42,7 @@ pub struct Summary {
 pub fn summary(id: SpgId, store: &dyn ObjectRead) -> Result<Summary, LoadError> {
     let stored = persist::read(id, store)?;
     let missing = stored.missing.len();
-    Ok(Summary { info: stored.info, epoch: stored.epoch, missing, deleting: stored.deleting })
+    Ok(Summary { info: stored.info, epoch: stored.epoch, missing, deleting: stored.deleting.is_some() })
 }
 
 /// Objects listed at a time.

@@ -186,7 +186,7 @@ fn an_object_that_could_not_be_exported_is_in_the_missing_set_of_the_import() {
     let stored = persist::read(id(), &copy).expect("it can be read");
     let item = stored.missing.get(&oid("big", SNAP_HEAD).hobj).expect("it is known to be missing");
     assert_eq!((item.need, stored.info.last_complete), (v(3), EVersion::ZERO));
-    assert!(!stored.deleting);
+    assert!(stored.deleting.is_none());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use types::OsdId;
 
-use crate::cluster::{Cluster, append, remove, roll_back};
+use crate::cluster::{Cluster, append, pgid, remove, roll_back};
 use crate::sweep::{Rng, disturb, each_seed, recover_and_compare, shorten_logs};
 
 fn change(c: &mut Cluster, rng: &mut Rng, objects: usize) {
@@ -58,6 +58,35 @@ fn play(seed: u64) {
         }
         recover_and_compare(&mut c, seed);
     }
+}
+
+/// The PG moves on before the OSDs that it has left have deleted it.
+fn move_back_and_forth(seed: u64) {
+    let (mut rng, mut c) = (Rng::new(seed), Cluster::new(5, 3, 2));
+    (c.cfg.delete_sleep, c.cfg.target_transaction_size) = (Duration::from_secs(5), 1 + rng.below(3));
+    if rng.below(2) == 0 {
+        shorten_logs(&mut c);
+    }
+    c.settle();
+    for _ in 0..6 {
+        let mut to: Vec<OsdId> = (0..5).collect();
+        to.rotate_left(rng.below(5));
+        c.next_map(|inc, _| _ = inc.new_pg_upmap.insert(pgid().pgid, to[..3].to_vec()));
+        for _ in 0..100 {
+            match rng.below(100) {
+                0 => disturb(&mut c, &mut rng, 5),
+                1 => _ = c.make_snap(),
+                2..30 => change(&mut c, &mut rng, 30),
+                _ => (0..rng.below(16)).for_each(|_| c.step_one(rng.below(1000))),
+            }
+        }
+        recover_and_compare(&mut c, seed);
+    }
+}
+
+#[test]
+fn copies_are_alike_after_the_pg_has_returned_to_osds_that_were_deleting_it() {
+    each_seed(move_back_and_forth);
 }
 
 #[test]

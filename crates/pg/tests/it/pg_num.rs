@@ -95,15 +95,54 @@ fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
     assert!(c.pg(from).is_none());
 }
 
-#[test]
-fn a_deletion_makes_no_more_pauses_when_the_pg_returns() {
-    let (mut c, from) = deleting_slowly();
+/// Lets the PG return to an OSD that has deleted two of its objects, after a client has deleted one of the others. Returns
+/// whether a write is answered while that OSD deletes no more.
+fn serves_on_return(c: &mut Cluster, from: OsdId) -> bool {
+    let has_four = (0..5).any(|_| {
+        c.tick(Duration::from_secs(60));
+        c.settle();
+        objects(&c.hosts[&from].live, pgid()).len() == 4
+    });
+    assert!(has_four);
+    let stale = objects(&c.hosts[&from].live, pgid())[0].hobj.oid.to_string();
+    c.send_op(1 - from, &stale, remove());
+    c.settle();
+    c.pushed = 0;
     c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, vec![from])));
     c.settle();
-    assert!(c.pg(from).is_some_and(Pg::is_deleting));
+    let tid = c.send_op(c.leader(), "new", put("x"));
+    c.settle();
+    c.take_reply(tid).is_some_and(|reply| reply.starts_with("ok"))
+}
+
+#[test]
+fn a_pg_that_returns_during_its_deletion_serves_at_once_and_keeps_the_objects_that_are_up_to_date() {
+    for restarts in [false, true] {
+        let (mut c, from) = deleting_slowly();
+        if restarts {
+            c.kill(from);
+            c.mark_dead(&[from]);
+            c.start(&[from]);
+        }
+        assert!(serves_on_return(&mut c, from));
+        assert_eq!((c.state(), c.pushed), (format!("active+clean up [{from}]"), 2));
+        assert_eq!(objects(&c.hosts[&from].live, pgid()).len(), 6);
+    }
+}
+
+#[test]
+fn the_objects_of_an_interrupted_import_are_deleted_first_and_without_further_pauses() {
+    let (mut c, from) = deleting_slowly();
+    let (coll, oid) = (Coll::Pg(pgid()), GHObject::pgmeta(pgid().pgid));
+    let mark = os::TxOp::OmapSet { coll, oid, keys: [("_deleting".into(), bytes::Bytes::new())].into() };
+    c.hosts.get_mut(&from).unwrap().durable.apply(&os::Transaction { ops: vec![mark] }).unwrap();
+    c.kill(from);
+    c.mark_dead(&[from]);
+    c.start(&[from]);
+    assert!(!serves_on_return(&mut c, from));
     c.tick(Duration::from_secs(60));
     c.settle();
-    assert_eq!(c.state(), format!("active+clean up [{from}]"));
+    assert_eq!((c.state(), c.pushed), (format!("active+clean up [{from}]"), 5));
 }
 
 /// Otherwise the PG would wait for this OSD for ever.

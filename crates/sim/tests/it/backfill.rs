@@ -77,6 +77,27 @@ fn data_leaves_an_osd_that_is_out_and_comes_back_when_it_is_in() {
 }
 
 #[test]
+fn pgs_that_return_to_an_osd_do_not_wait_until_it_has_deleted_them() {
+    let mut c = cluster(17, true);
+    c.work.borrow_mut().mix = Mix { objects: 200, think: Duration::from_millis(10), fills: true, ..Mix::default() };
+    for (name, value) in [("osd_delete_sleep", "100"), ("osd_target_transaction_size", "1")] {
+        c.command(&json!({"prefix": "config set", "who": "osd", "name": name, "value": value}));
+    }
+    c.more_writes(300);
+    osd(&mut c, "out", 2);
+    c.wait_clean();
+    c.command(&json!({"prefix": "osd set", "key": "nobackfill"}));
+    osd(&mut c, "in", 2);
+    c.load(false);
+    c.run(101);
+    c.more_writes(100);
+    let stored: u64 = c.world.disk(c.osds[2]).reader().space_by_pool().values().map(|pool| pool.stored).sum();
+    assert!(stored > 30_000, "{stored}");
+    c.command(&json!({"prefix": "osd unset", "key": "nobackfill"}));
+    c.settle();
+}
+
+#[test]
 fn a_backfill_survives_that_its_target_and_its_source_die() {
     let mut c = cluster(13, true);
     c.more_writes(300);

@@ -349,6 +349,10 @@ impl Cluster {
             f(&mut pg, env);
             host.pg = Some(pg);
         });
+        if let Some(pg) = self.hosts.get_mut(&osd).and_then(|host| host.pg.as_mut()).filter(|pg| pg.remains().is_some())
+        {
+            self.net.extend(pg.take_held().map(|(from, msg)| (from, osd, msg)));
+        }
     }
 
     fn count_snapsets(&mut self, body: &Body) {
@@ -609,16 +613,17 @@ impl Cluster {
         if !host.running || !self.hosts[&from].running || map.is_down(to) && !host.deaf {
             return true;
         }
-        if host.pg.is_some() {
+        let remains = host.pg.as_ref().and_then(Pg::remains);
+        if host.pg.is_some() && remains.is_none() {
             self.with_pg(to, |pg, env| pg.peer_message(env, from, msg));
             return true;
         }
-        match self.with_env(to, &map, |_, env| pg::stray_message(env, from, &msg)) {
+        match self.with_env(to, &map, |_, env| pg::stray_message(env, &msg, remains.as_ref())) {
             Stray::Create => {
                 let (pgid, maps) = (self.pgid, self.maps.clone());
                 let lookup = move |e: Epoch| maps.get(e as usize).cloned();
                 self.with_env(to, &map, |host, env| {
-                    host.pg = Some(Pg::create_for_peer(pgid, env, &msg, &lookup));
+                    host.pg = Some(Pg::create_for_peer(pgid, env, &msg, remains, &lookup));
                 });
                 self.with_pg(to, Pg::activate_map);
                 self.with_pg(to, |pg, env| pg.peer_message(env, from, msg));
