@@ -183,7 +183,7 @@ impl Osd {
         }
         self.share_map(cx, conn, needs);
         let pg = self.pgs.get(&id);
-        let remains = pg.and_then(Pg::remains);
+        let remains = pg.and_then(|pg| pg.remains(&self.pg_cfg));
         if pg.is_none() || remains.is_some() {
             let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
             match pg::stray_message(&mut self.env(cx, &map), &msg, remains.as_ref()) {

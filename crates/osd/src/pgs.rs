@@ -59,7 +59,7 @@ impl Osd {
         if pg.wants_to_delete(cx.now) {
             self.removals.request(id, pg.holds_messages());
         }
-        if pg.holds_messages() && pg.remains().is_some() {
+        if pg.holds_messages() && pg.remains(&self.pg_cfg).is_some() {
             let held = pg.take_held();
             self.deliver_again(cx.now, held);
         }

@@ -179,8 +179,8 @@ pub fn clear_metadata(id: SpgId, txn: &mut Transaction) {
 pub enum Leftovers {
     /// Each has the contents of its version.
     Whole,
-    /// An import may have been interrupted within one of them.
-    MayBeTorn,
+    /// An import may have been interrupted within one of them, or a scrub has found errors in the PG.
+    MayBeBad,
 }
 
 /// The value of the mark for [`Leftovers::Whole`]. Otherwise it is empty, as earlier releases always write it.
@@ -269,7 +269,7 @@ pub fn read(id: SpgId, store: &dyn ObjectRead) -> Result<Stored, LoadError> {
             break;
         }
     }
-    let leftovers = |mark: &Bytes| if mark == WHOLE { Leftovers::Whole } else { Leftovers::MayBeTorn };
+    let leftovers = |mark: &Bytes| if mark == WHOLE { Leftovers::Whole } else { Leftovers::MayBeBad };
     let deleting = named.get(DELETING.as_bytes()).map(leftovers);
     // The PG can do without them.
     let recently_purged =

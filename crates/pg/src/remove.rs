@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use node::{Now, Token};
 use os::{Access, AccessKind, Coll, ObjectRead, TxOp};
-use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgInfo};
+use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgInfo, osd_state};
 
 use crate::accesses;
 use crate::copy::{OnCommit, PgCopy};
-use crate::env::{Env, PgOutput};
+use crate::env::{Env, PgConfig, PgOutput};
 use crate::ops::SHARED_PART;
 use crate::persist::{Leftovers, clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
@@ -52,7 +52,7 @@ impl Pg {
         let needed = pg.is_acting(pg.whoami) || pg.is_up_member(pg.whoami);
         let stray = matches!(&self.role, Role::Replica(r) if r.phase == replica::Phase::Stray);
         if !pg.is_stale(from, epoch) && !needed && stray {
-            self.start_delete(env, Leftovers::Whole);
+            self.start_delete(env, if pg.has_scrub_errors() { Leftovers::MayBeBad } else { Leftovers::Whole });
         }
     }
 
@@ -91,10 +91,13 @@ impl Pg {
 
     /// The info with which a new copy takes over, if this one is being deleted although the PG belongs here again. The OSD
     /// then treats the PG as absent.
-    pub fn remains(&self) -> Option<PgInfo> {
+    pub fn remains(&self, cfg: &PgConfig) -> Option<PgInfo> {
         let (Role::Deleting(d), pg) = (&self.role, &self.pg) else { return None };
         let is_usable = d.leftovers == Leftovers::Whole && !d.is_stuck && d.colls == [pg.coll()];
-        (is_usable && pg.is_mapped_here()).then(|| pg.info_of_remains())
+        // Otherwise the backfill may never begin: on a full disk, or in a PG that lacks members.
+        let is_full = pg.map.state(pg.whoami) & (osd_state::BACKFILLFULL | osd_state::FULL) != 0;
+        let can_backfill = !is_full && cfg.allow_recovery_below_min_size;
+        (is_usable && can_backfill && pg.is_mapped_here()).then(|| pg.info_of_remains())
     }
 
     /// What its objects are like, if the copy is being deleted.
@@ -137,8 +140,8 @@ impl Pg {
     pub(crate) fn delete_from_the_start(&mut self, sources: &[Self]) {
         if let Role::Deleting(d) = &mut self.role {
             d.next = GHObject::min();
-            if sources.iter().any(|source| source.leftovers() == Some(Leftovers::MayBeTorn)) {
-                d.leftovers = Leftovers::MayBeTorn;
+            if sources.iter().any(|source| source.leftovers() == Some(Leftovers::MayBeBad)) {
+                d.leftovers = Leftovers::MayBeBad;
                 mark_deleting(self.pg.id, d.leftovers, &mut self.pg.txn);
             }
         }
@@ -202,11 +205,13 @@ impl Deleting {
         if self.prefetch.postpones(env, attrs) {
             return;
         }
-        let (objects, next) = pg.shorten_batch(env, coll, objects, next);
+        let (objects, next, bytes) = pg.shorten_batch(env, coll, objects, next);
         let removals = objects.iter().map(|oid| Access::new(coll, oid.clone(), AccessKind::REMOVE));
         if self.prefetch.postpones_last(env, removals) {
             return;
         }
+        let sum = &mut pg.info.stats.stats.sum;
+        sum.num_bytes = (sum.num_bytes - bytes as i64).max(0);
         self.since_pause += objects.len();
         self.not_before = None;
         if next.is_none() || self.since_pause >= env.cfg.target_transaction_size {
@@ -240,7 +245,7 @@ impl PgCopy {
     /// What others are told of a copy that is being deleted: it has nothing, and can only be backfilled.
     pub(crate) fn info_of_remains(&self) -> PgInfo {
         let mut info = PgInfo { last_backfill: HObject::min(), ..PgInfo::new(self.id) };
-        // As in Ceph. If backfill reserved all of its space again, the remains could keep it from ever starting.
+        // If backfill reserved all of its space again, the remains could keep it from ever starting.
         info.stats.stats.sum.num_bytes = self.info.stats.stats.sum.num_bytes;
         info
     }
@@ -251,14 +256,15 @@ impl PgCopy {
         mapping.up.contains(&self.whoami) || mapping.acting.contains(&self.whoami)
     }
 
-    /// Shortens a batch of large objects, or of clones with many snapshots. `next` is where the batch after it begins.
+    /// Shortens a batch of large objects, or of clones with many snapshots. `next` is where the batch after it begins. Also
+    /// returns the size of its objects.
     fn shorten_batch(
         &self,
         env: &Env,
         coll: Coll,
         mut objects: Vec<GHObject>,
         next: Option<GHObject>,
-    ) -> (Vec<GHObject>, Option<GHObject>) {
+    ) -> (Vec<GHObject>, Option<GHObject>, u64) {
         let (mut snaps, mut bytes, mut last_large) = (0, 0, None);
         let is_too_many = |oid: &GHObject| {
             // The store prefetches for each object as if the others stayed, so it would not expect to free what they share.
@@ -277,6 +283,6 @@ impl PgCopy {
             false
         };
         let rest = objects.iter().position(is_too_many).and_then(|end| objects.drain(end..).next());
-        (objects, rest.or(next))
+        (objects, rest.or(next), bytes)
     }
 }

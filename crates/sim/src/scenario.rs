@@ -262,7 +262,7 @@ fn lengthen(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// PGs have dozens of objects, which come and go while recovery, backfill and deletion slowly pass over them.
+/// PGs have many objects, which come and go while recovery, backfill and deletion slowly pass over them.
 fn crowd(plan: &mut Plan, rng: &mut Rng) {
     plan.mix.objects = rng.between(30, 120);
     plan.mix.removals = 25;

@@ -66,7 +66,7 @@ pub fn import(
     };
     importer.txn.push(TxOp::MkColl { coll, bits });
     // The mark and the PG's metadata go into one transaction, before any object.
-    persist::mark_deleting(id, Leftovers::MayBeTorn, &mut importer.txn);
+    persist::mark_deleting(id, Leftovers::MayBeBad, &mut importer.txn);
     let mut skipped = Vec::new();
     let mut begun = false;
     while let Some(frame) = frames.next()? {
@@ -228,7 +228,7 @@ pub fn bytes_in(txn: &Transaction) -> u64 {
 pub fn remove_pg(id: SpgId, store: &dyn ObjectRead, submit: &mut Submit<'_>) -> Result<u64, ImportError> {
     let coll = Coll::Pg(id);
     let mut txn = Transaction::new();
-    persist::mark_deleting(id, Leftovers::MayBeTorn, &mut txn);
+    persist::mark_deleting(id, Leftovers::MayBeBad, &mut txn);
     submit(txn).map_err(ImportError::Submit)?;
     let mut removed = 0;
     for coll in [Coll::Temp(id), coll] {

@@ -130,6 +130,17 @@ fn a_pg_that_returns_during_its_deletion_serves_at_once_and_keeps_the_objects_th
     }
 }
 
+/// No backfill would begin, and so nothing would free its space.
+#[test]
+fn an_osd_that_is_too_full_goes_on_deleting_a_pg_that_returns() {
+    let (mut c, from) = deleting_slowly();
+    c.next_map(|inc, map| inc.set_state(map, from, types::osd_state::BACKFILLFULL, true));
+    assert!(!serves_on_return(&mut c, from));
+    c.next_map(|inc, map| inc.set_state(map, from, types::osd_state::BACKFILLFULL, false));
+    c.settle();
+    assert_eq!(c.state(), format!("active+clean up [{from}]"));
+}
+
 #[test]
 fn the_objects_of_an_interrupted_import_are_deleted_first_and_without_further_pauses() {
     let (mut c, from) = deleting_slowly();

@@ -349,7 +349,8 @@ impl Cluster {
             f(&mut pg, env);
             host.pg = Some(pg);
         });
-        if let Some(pg) = self.hosts.get_mut(&osd).and_then(|host| host.pg.as_mut()).filter(|pg| pg.remains().is_some())
+        if let Some(pg) =
+            self.hosts.get_mut(&osd).and_then(|host| host.pg.as_mut()).filter(|pg| pg.remains(&self.cfg).is_some())
         {
             self.net.extend(pg.take_held().map(|(from, msg)| (from, osd, msg)));
         }
@@ -613,7 +614,7 @@ impl Cluster {
         if !host.running || !self.hosts[&from].running || map.is_down(to) && !host.deaf {
             return true;
         }
-        let remains = host.pg.as_ref().and_then(Pg::remains);
+        let remains = host.pg.as_ref().and_then(|pg| pg.remains(&self.cfg));
         if host.pg.is_some() && remains.is_none() {
             self.with_pg(to, |pg, env| pg.peer_message(env, from, msg));
             return true;
