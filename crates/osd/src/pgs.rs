@@ -57,7 +57,7 @@ impl Osd {
             self.run_queue.insert(id);
         }
         if pg.wants_to_delete(cx.now) {
-            self.removals.request(id, pg.holds_messages());
+            self.removals.request(id, pg.urgency_of_deletion());
         }
         if pg.holds_messages() && pg.remains(&self.pg_cfg).is_some() {
             let held = pg.take_held();

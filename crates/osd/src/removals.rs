@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use node::Token;
-use pg::Pg;
+use pg::{Pg, Urgency};
 use types::SpgId;
 
 use crate::Osd;
@@ -17,16 +17,16 @@ const UNCOMMITTED_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
-    /// PGs that want to delete a batch; with `false` if other OSDs wait for them.
-    waiting: BTreeSet<(bool, SpgId)>,
+    /// PGs that want to delete a batch.
+    waiting: BTreeSet<(Urgency, SpgId)>,
     uncommitted: VecDeque<Token>,
     /// While one PG waits for this, all do. Otherwise each would begin its own, and clients would wait behind them.
     prefetch: Option<Token>,
 }
 
 impl Removals {
-    pub fn request(&mut self, id: SpgId, is_awaited: bool) {
-        self.waiting.insert((!is_awaited, id));
+    pub fn request(&mut self, id: SpgId, urgency: Urgency) {
+        self.waiting.insert((urgency, id));
     }
 
     pub fn is_runnable(&self) -> bool {
@@ -66,7 +66,12 @@ mod tests {
     #[test]
     fn a_few_batches_are_deleted_at_a_time_and_first_those_that_others_wait_for() {
         let mut removals = Removals::default();
-        (0..100).for_each(|seed| removals.request(PgId::new(1, seed).into(), seed == 50));
+        let urgency = |seed| match seed {
+            50 => Urgency::Awaited,
+            60 => Urgency::AwaitedBriefly,
+            _ => Urgency::Background,
+        };
+        (0..100).for_each(|seed| removals.request(PgId::new(1, seed).into(), urgency(seed)));
         let run = |removals: &mut Removals| {
             let mut seeds = Vec::new();
             while let Some(id) = removals.next() {
@@ -75,12 +80,12 @@ mod tests {
             }
             seeds
         };
-        assert_eq!(run(&mut removals), [50, 0, 1, 2]);
+        assert_eq!(run(&mut removals), [60, 50, 0, 1]);
         removals.committed(Token(2));
         removals.prefetch = Some(Token(7));
         removals.read_done(Token(6));
         assert!(run(&mut removals).is_empty());
         removals.read_done(Token(7));
-        assert_eq!(run(&mut removals), [3, 4]);
+        assert_eq!(run(&mut removals), [2, 3]);
     }
 }

@@ -111,6 +111,7 @@ pub use payloads::payloads;
 pub use perf_groups::PerfGroups;
 pub use pg::{LoadError, Pg};
 pub use refusals::{Refusals, Refused, refusal};
+pub use remove::Urgency;
 pub use replica_read::answer_without_pg;
 pub use route::{Stray, route, stray_message};
 pub use session::Session;

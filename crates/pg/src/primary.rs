@@ -189,6 +189,7 @@ impl Primary {
     }
 
     pub fn timers_due(&mut self, pg: &mut PgCopy, env: &mut Env) {
+        self.give_way_if_due(pg, env);
         self.leases_due(pg, env);
         self.watches_due(pg, env);
         self.resend_due(pg, env);
@@ -205,6 +206,7 @@ impl Primary {
                 self.recovery.awaited.next_wakeup(),
                 self.salvage.as_ref().map(|s| s.wake_at),
                 self.recovery.look_up_at,
+                self.backfill.give_way_at,
             ])
             .flatten()
             .min()

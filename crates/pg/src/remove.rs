@@ -45,6 +45,16 @@ pub(crate) struct Deleting {
     prefetch: Prefetch,
 }
 
+/// How soon a copy should delete its next batch. The most urgent comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// Its PG waits, probably only for the removal of the temp collection.
+    AwaitedBriefly,
+    /// Its PG waits for the end of the deletion.
+    Awaited,
+    Background,
+}
+
 impl Pg {
     /// The primary says that this copy is not needed.
     pub(crate) fn on_remove(&mut self, env: &mut Env, from: OsdId, epoch: Epoch) {
@@ -108,6 +118,15 @@ impl Pg {
     /// Whether [`Self::delete_some`] would do something now. The OSD decides when to call that.
     pub fn wants_to_delete(&self, now: Now) -> bool {
         matches!(&self.role, Role::Deleting(d) if d.next_coll(now).is_some())
+    }
+
+    /// A stray also holds messages that nobody waits for, such as a second order to delete it.
+    pub fn urgency_of_deletion(&self) -> Urgency {
+        match self.holds_messages() && self.pg.is_mapped_here() {
+            true if self.has_temp() => Urgency::AwaitedBriefly,
+            true => Urgency::Awaited,
+            false => Urgency::Background,
+        }
     }
 
     /// Deletes a batch of objects.

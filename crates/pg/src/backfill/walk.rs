@@ -9,6 +9,7 @@
 //!   `last_backfill` moves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, LogEntry, ObjectStatSum, OsdId, PgInfo};
@@ -140,6 +141,8 @@ pub(crate) struct Backfill {
     awaited: Option<HObject>,
     /// It is free now.
     awaited_is_free: bool,
+    /// Its writes go on at this time if backfill has not had its turn by then.
+    pub give_way_at: Option<Duration>,
 }
 
 impl Backfill {
@@ -422,6 +425,7 @@ impl Backfill {
 
     /// Writes need not wait any more; gives the object for which some may.
     pub(super) fn give_way(&mut self) -> Option<HObject> {
+        self.give_way_at = None;
         self.awaited.take()
     }
 

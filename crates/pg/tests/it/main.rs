@@ -3,9 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by a panic")]
 
+mod backfill_sweep;
 mod backoff_order;
 mod caps;
-mod churn_sweep;
 mod cluster;
 mod compare;
 mod fencing;

@@ -130,6 +130,15 @@ fn a_pg_that_returns_during_its_deletion_serves_at_once_and_keeps_the_objects_th
     }
 }
 
+#[test]
+fn a_second_order_to_delete_a_copy_does_not_make_that_urgent() {
+    let (mut c, from) = deleting_slowly();
+    let again = messages::MOSDPGRemove { epoch: c.map().epoch, pg_list: vec![pgid()] };
+    c.with_pg(from, |pg, env| pg.peer_message(env, 1 - from, again.into()));
+    let pg = c.pg(from).unwrap();
+    assert_eq!((pg.holds_messages(), pg.urgency_of_deletion()), (true, pg::Urgency::Background));
+}
+
 /// No backfill would begin, and so nothing would free its space.
 #[test]
 fn an_osd_that_is_too_full_goes_on_deleting_a_pg_that_returns() {

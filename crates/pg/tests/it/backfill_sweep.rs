@@ -1,5 +1,5 @@
-//! A random test of backfill while many objects are created and deleted, so that the pages of each copy's list begin and end at
-//! other objects, and at some that no longer exist.
+//! Backfill beside clients. In the random tests, many objects are created and deleted, so that the pages of each copy's list
+//! begin and end at other objects, and at some that no longer exist.
 
 use std::time::Duration;
 
@@ -92,4 +92,36 @@ fn copies_are_alike_after_the_pg_has_returned_to_osds_that_were_deleting_it() {
 #[test]
 fn copies_are_alike_after_a_backfill_during_which_objects_came_and_went() {
     each_seed(play);
+}
+
+#[test]
+fn a_write_does_not_wait_long_for_the_next_turn_of_a_backfill() {
+    let mut c = Cluster::new(3, 3, 2);
+    shorten_logs(&mut c);
+    c.settle();
+    c.kill(2);
+    c.mark_dead(&[2]);
+    let write = |c: &mut Cluster| {
+        let tid = c.send_op(0, "a", append("x"));
+        c.settle();
+        tid
+    };
+    c.settle();
+    (0..8).for_each(|_| _ = write(&mut c));
+    c.recovery_slots = 0;
+    c.start(&[2]);
+    c.settle();
+    c.hold.insert(("MOSDRepOp".to_owned(), 1));
+    write(&mut c);
+    // The first turn gets the target's list, and the second finds the object in use.
+    for _ in 0..2 {
+        c.with_pg(0, |pg, env| assert_eq!(pg.recover(env, 1), 0));
+        c.settle();
+    }
+    c.unhold();
+    let tid = write(&mut c);
+    assert_eq!(c.take_reply(tid), None);
+    c.tick(Duration::from_millis(100));
+    c.settle();
+    assert!(c.take_reply(tid).unwrap().starts_with("ok"));
 }
