@@ -11,7 +11,7 @@
 //!
 //! How the OSD drives it:
 //! - It creates a PG with [`Pg::create`] or [`Pg::create_for_peer`] (the monitors or a peer say that it should exist) or
-//!   loads it with [`Pg::load`]. The PG is then at some map epoch.
+//!   loads it with [`Pg::load`]. The PG is then at some map epoch. One that has [`Pg::remains`] counts as absent.
 //! - For each later map it calls [`Pg::advance_map`], in order and without a gap, and
 //!   [`Pg::activate_map`] after the newest one. A map may split a PG ([`Pg::advance_map`] gives its
 //!   children) or merge some ([`Pg::leave`], [`Pg::absorb`]).
