@@ -191,7 +191,7 @@ struct Unreadable<'a> {
 
 impl ops::Availability for Unreadable<'_> {
     fn is_missing(&self, soid: &HObject) -> bool {
-        self.missing.contains(soid)
+        self.missing.contains(soid) || self.recovery.is_some_and(|r| r.is_settling(soid))
     }
 
     fn is_degraded(&self, soid: &HObject) -> bool {
@@ -486,7 +486,8 @@ impl Primary {
             && !injected_bugs::has(Bug::DroppedDup)
             && let Some(recorded) = op.earlier_result(&pg.log)
         {
-            return self.answer_when_recovered(pg, env, op, recorded);
+            let Some(given_up) = self.answer_when_recovered(pg, env, op, recorded) else { return };
+            op = given_up;
         }
         // What a copy will replace can still be read. Otherwise two objects that are copied from each other would wait for
         // each other for ever.
@@ -986,5 +987,21 @@ fn drop_op(env: &mut Env, op: &ClientOp) {
 pub(crate) fn send_to_clients(env: &mut Env, sends: Vec<(ConnId, Message)>) {
     for (conn, msg) in sends {
         env.out.push(PgOutput::ToClient { conn, msg, after: None });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::Availability;
+
+    #[test]
+    fn a_clone_that_was_just_fetched_is_missing_until_the_store_has_it() {
+        let (mut recovery, clone) = (Recovery::default(), HObject::default().with_snap(2));
+        recovery.land(&clone);
+        let missing = &missing::Missing::default();
+        assert!(
+            Unreadable { missing, loc: None, log: None, scrub: None, recovery: Some(&recovery) }.is_missing(&clone)
+        );
     }
 }

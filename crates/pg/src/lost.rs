@@ -17,6 +17,7 @@ use types::{EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, OsdId
 
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
+use crate::log::PgLog;
 use crate::object::OI_ATTR;
 use crate::pg::Pg;
 use crate::primary::Primary;
@@ -296,6 +297,23 @@ impl PgCopy {
     }
 }
 
+/// Whether an operator has given up this write to an object, as far as the log shows.
+pub(crate) fn is_write_given_up(log: &PgLog, soid: &HObject, write: EVersion) -> bool {
+    // Goes back through the history of the object's present state.
+    let (mut reached, mut is_deleted) = (log.head, false);
+    for e in log.after(write).rev().chain(log.find(write)) {
+        match e.op {
+            _ if e.version > reached || e.soid != *soid => (),
+            LogOp::LostRevert => reached = e.rare().reverting_to,
+            LogOp::LostDelete => is_deleted = true,
+            // A client had deleted it anyway.
+            LogOp::Delete => is_deleted = false,
+            _ => (),
+        }
+    }
+    reached < write || is_deleted
+}
+
 pub(crate) fn is_given_up(entry: &LogEntry) -> bool {
     matches!(entry.op, LogOp::LostRevert | LogOp::LostDelete)
 }
@@ -314,4 +332,30 @@ fn at_version(raw: Bytes, version: EVersion) -> Option<Bytes> {
     }
     oi.prior_version = std::mem::replace(&mut oi.version, version);
     Some(denc::to_bytes(&oi, features::ALL))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Which of these entries about one object were given up. The numbers are the versions that reverts go back to.
+    fn given_up(ops: &[(LogOp, u64)]) -> Vec<u64> {
+        let (mut log, v) = (PgLog::default(), |version| EVersion { epoch: 1, version });
+        for (&(op, back_to), n) in ops.iter().zip(1..) {
+            let rare = RareOfEntry { reverting_to: v(back_to), ..RareOfEntry::default() }.boxed();
+            log.append(LogEntry { op, version: v(n), rare, ..LogEntry::default() });
+        }
+        let writes = log.entries().filter(|e| !is_given_up(e));
+        writes.filter(|e| is_write_given_up(&log, &e.soid, e.version)).map(|e| e.version.version).collect()
+    }
+
+    #[test]
+    fn a_write_is_given_up_if_the_present_state_does_not_come_from_it() {
+        let (write, delete, lost) = ((LogOp::Modify, 0), (LogOp::Delete, 0), (LogOp::LostDelete, 0));
+        let revert = |to| (LogOp::LostRevert, to);
+        assert_eq!(given_up(&[write, write, delete, write, revert(1), write]), [2, 3, 4]);
+        assert_eq!(given_up(&[write, write, write, revert(1), revert(2)]), [3]);
+        assert_eq!(given_up(&[write, write, revert(1), write, revert(3)]), [2, 4]);
+        assert_eq!(given_up(&[write, delete, write, lost, write]), [3]);
+    }
 }

@@ -174,7 +174,7 @@ impl Pg {
         self.pg.txn.ops.extend(moves);
         if self.is_deleting() {
             // The objects that were merged are deleted as well.
-            self.delete_from_the_start(&sources);
+            self.delete_from_the_start(env.store, &sources);
             self.note_epoch_of_removal(env.map.epoch);
             return Ok(());
         }

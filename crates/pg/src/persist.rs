@@ -179,7 +179,7 @@ pub fn clear_metadata(id: SpgId, txn: &mut Transaction) {
 pub enum Leftovers {
     /// Each has the contents of its version.
     Whole,
-    /// An import may have been interrupted within one of them, or a scrub has found errors in the PG.
+    /// An import may have been interrupted within one of them, or a scrub or a read has found errors in the PG.
     MayBeBad,
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use node::Token;
-use os::ReadError;
+use os::{BLOCK, ReadError};
 use types::{EVersion, HObject, OsdOp, op};
 
 use crate::client::ClientOp;
@@ -168,7 +168,9 @@ impl PgCopy {
     /// Reads what an op needs before it can be carried out; the op keeps its lock.
     pub(crate) fn start_reads(&mut self, env: &mut Env, mut op: ClientOp, ranges: Vec<ReadRange>) {
         // The request does not say how large a whole object is, or what a class reads.
-        op.share.raise_to(op.prefetched.keys().chain(&ranges).map(|range| range.len).sum());
+        // Each range keeps whole blocks in memory.
+        let blocks = |range: &ReadRange| (range.off % BLOCK + range.len).next_multiple_of(BLOCK);
+        op.share.raise_to(op.prefetched.keys().chain(&ranges).map(blocks).sum());
         self.reads.last_id += 1;
         let id = self.reads.last_id;
         let mut left = BTreeMap::new();

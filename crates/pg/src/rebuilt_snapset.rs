@@ -30,7 +30,7 @@ const LIST_MAX: usize = 64;
 pub(crate) enum Reason {
     /// A repair has found the snapset wrong on all copies, and no member has a clone that the primary lacks.
     Damaged,
-    /// The snapset was right at its time. A clone in it that we lack stays unless the log says that it was deleted.
+    /// The snapset was right at its time. A clone in it that we lack stays unless it was deleted or trimmed since.
     GivenUp,
 }
 
@@ -68,7 +68,11 @@ impl PgCopy {
         let old = old.and_then(|raw| denc::from_bytes::<SnapSet>(raw).ok()).unwrap_or_default();
         let old_snaps = |clone: SnapId| old.clone_snaps.get(&clone).cloned().unwrap_or_else(|| vec![clone]);
         let trusts_old = reason == Reason::GivenUp;
-        let kept = old.clone_size.iter().filter(|(clone, _)| trusts_old && !self.was_deleted(&head.with_snap(**clone)));
+        let is_gone = |clone| {
+            let soid = head.with_snap(clone);
+            self.was_deleted(&soid) || self.was_trimmed(store, &soid, &old_snaps(clone))
+        };
+        let kept = old.clone_size.iter().filter(|(clone, _)| trusts_old && !is_gone(**clone));
         let mut clones: BTreeMap<SnapId, (u64, Vec<SnapId>)> =
             kept.map(|(clone, size)| (*clone, (*size, old_snaps(*clone)))).collect();
         let (mut guessed, mut to_index) = (Vec::new(), Vec::new());
@@ -102,6 +106,13 @@ impl PgCopy {
     /// Whether the log says why an object is gone. Otherwise our disk may have lost it.
     pub(crate) fn was_deleted(&self, soid: &HObject) -> bool {
         self.log.newest(soid).is_some_and(LogEntry::is_delete)
+    }
+
+    /// Whether these snapshots of a clone have all been removed, and the index no longer has it.
+    fn was_trimmed(&self, store: &dyn ObjectRead, clone: &HObject, snaps: &[SnapId]) -> bool {
+        let removed = self.map.removed_snaps_queue.get(&clone.pool);
+        self.untrimmed(snaps, None).iter().all(|snap| removed.is_some_and(|removed| removed.contains(*snap)))
+            && self.snap_map.current(store, clone).is_ok_and(|indexed| indexed.is_empty())
     }
 
     /// A clone's snapshots in the index, without those that were trimmed as far as we know. A reverted clone has missed that.

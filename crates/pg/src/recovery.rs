@@ -199,6 +199,12 @@ impl Recovery {
         }
     }
 
+    /// The OSDs that were sent the last piece of an object, and have not confirmed it.
+    pub fn unconfirmed(&self, soid: &HObject) -> Vec<OsdId> {
+        let Some(Work::Push(to)) = self.objects.get(soid) else { return Vec::new() };
+        to.iter().filter(|(_, transfer)| transfer.progress.is_complete()).map(|(osd, _)| *osd).collect()
+    }
+
     /// An OSD has the whole object. Gives the transfer, and whether it was the last.
     pub fn arrived(&mut self, soid: &HObject, osd: OsdId) -> Option<(Transfer, bool)> {
         let Some(Work::Push(to)) = self.objects.get_mut(soid) else { return None };
@@ -259,7 +265,8 @@ impl Recovery {
 
     /// An object takes a slot of the OSD.
     pub fn take_slot(&mut self, soid: &HObject) {
-        self.slotted.insert(soid.clone());
+        let is_new = self.slotted.insert(soid.clone());
+        debug_assert!(is_new, "only one slot of {soid} would be given back");
     }
 
     /// The work on an object has ended. Whether it had a slot.

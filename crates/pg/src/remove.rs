@@ -62,7 +62,7 @@ impl Pg {
         let needed = pg.is_acting(pg.whoami) || pg.is_up_member(pg.whoami);
         let stray = matches!(&self.role, Role::Replica(r) if r.phase == replica::Phase::Stray);
         if !pg.is_stale(from, epoch) && !needed && stray {
-            self.start_delete(env, if pg.has_scrub_errors() { Leftovers::MayBeBad } else { Leftovers::Whole });
+            self.start_delete(env, self.leftovers(env.store));
         }
     }
 
@@ -110,9 +110,13 @@ impl Pg {
         (is_usable && can_backfill && pg.is_mapped_here()).then(|| pg.info_of_remains())
     }
 
-    /// What its objects are like, if the copy is being deleted.
-    pub(crate) fn leftovers(&self) -> Option<Leftovers> {
-        if let Role::Deleting(d) = &self.role { Some(d.leftovers) } else { None }
+    /// What its objects are like, for their deletion.
+    pub(crate) fn leftovers(&self, store: &dyn ObjectRead) -> Leftovers {
+        match &self.role {
+            Role::Deleting(d) => d.leftovers,
+            _ if self.pg.has_scrub_errors() || self.pg.has_bad_copy(store) => Leftovers::MayBeBad,
+            _ => Leftovers::Whole,
+        }
     }
 
     /// Whether [`Self::delete_some`] would do something now. The OSD decides when to call that.
@@ -156,10 +160,10 @@ impl Pg {
     }
 
     /// A merge brought in objects that have to be deleted as well.
-    pub(crate) fn delete_from_the_start(&mut self, sources: &[Self]) {
+    pub(crate) fn delete_from_the_start(&mut self, store: &dyn ObjectRead, sources: &[Self]) {
         if let Role::Deleting(d) = &mut self.role {
             d.next = GHObject::min();
-            if sources.iter().any(|source| source.leftovers() == Some(Leftovers::MayBeBad)) {
+            if sources.iter().any(|source| source.leftovers(store) == Leftovers::MayBeBad) {
                 d.leftovers = Leftovers::MayBeBad;
                 mark_deleting(self.pg.id, d.leftovers, &mut self.pg.txn);
             }
@@ -267,6 +271,12 @@ impl PgCopy {
         // If backfill reserved all of its space again, the remains could keep it from ever starting.
         info.stats.stats.sum.num_bytes = self.info.stats.stats.sum.num_bytes;
         info
+    }
+
+    /// Whether an object is missing because it is bad, and not because of its version.
+    fn has_bad_copy(&self, store: &dyn ObjectRead) -> bool {
+        let mut unknown = self.missing.iter().filter(|(_, item)| item.have.is_zero() && !item.is_delete);
+        unknown.any(|(soid, item)| self.stored_version(store, soid).is_ok_and(|stored| stored >= Some(item.need)))
     }
 
     /// Whether the map has this OSD in the up or acting set. A copy that is being deleted does not follow these sets.

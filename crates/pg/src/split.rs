@@ -57,7 +57,8 @@ impl Pg {
 
     fn split_one(&mut self, env: &mut Env, last: &OsdMap, id: SpgId, bits: u32, sum: ObjectStatSum) -> Self {
         let mut child = Self::with_role(self.pg.split_one(env, id, bits, sum));
-        if let Some(leftovers) = self.leftovers() {
+        if self.is_deleting() {
+            let leftovers = self.leftovers(env.store);
             child.start_delete(env, leftovers);
         } else {
             child.pg.note_skipped_maps(last);

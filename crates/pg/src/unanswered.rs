@@ -15,24 +15,46 @@ use types::{
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
-use crate::log::Recorded;
+use crate::log::{PgLog, Recorded};
+use crate::lost::is_write_given_up;
 use crate::ops::WriteSet;
 use crate::primary::Primary;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unanswered {
-    /// With the object that each waits for, and its version before we logged it again.
-    requests: BTreeMap<OsdReqId, (HObject, EVersion)>,
+    /// With the object that each waits for.
+    requests: BTreeMap<OsdReqId, (HObject, Versions)>,
     /// The number of the PG's write after which they are logged again.
     renew_at: Version,
     /// These were old already when they came, and are logged again at once, without the others.
     overdue: Vec<OsdReqId>,
 }
 
+/// Where a request is in the log.
+#[derive(Debug, Clone, Copy)]
+struct Versions {
+    /// The entry that changed its object. Zero if there was none, or it is not known.
+    write: EVersion,
+    /// Its entry before we logged it again.
+    first: EVersion,
+    last: EVersion,
+}
+
 impl Unanswered {
+    fn versions(&self, log: &PgLog, reqid: OsdReqId, logged_at: EVersion) -> Versions {
+        let followed = self.requests.get(&reqid).map(|(_, versions)| *versions);
+        followed.filter(|versions| versions.last == logged_at).unwrap_or_else(|| {
+            // A dup does not say whether it was a renewal.
+            let entry = log.find(logged_at).filter(|e| e.reqid == reqid);
+            let write = entry.map_or(EVersion::ZERO, |e| if e.is_error() { e.prior_version } else { e.version });
+            Versions { write, first: logged_at, last: logged_at }
+        })
+    }
+
     fn follow(&mut self, pg: &PgCopy, env: &Env, reqid: OsdReqId, awaited: HObject, logged_at: EVersion) {
-        if let Some((soid, _)) = self.requests.get_mut(&reqid) {
-            *soid = awaited;
+        let versions = self.versions(&pg.log, reqid, logged_at);
+        if let Some(known) = self.requests.get_mut(&reqid) {
+            *known = (awaited, versions);
         } else if self.requests.len() < period(env) {
             let mut due = logged_at.version + period(env) as u64;
             if due <= pg.log.head.version {
@@ -40,7 +62,7 @@ impl Unanswered {
                 due = pg.log.head.version + period(env) as u64;
             }
             self.renew_at = if self.requests.is_empty() { due } else { due.min(self.renew_at) };
-            self.requests.insert(reqid, (awaited, logged_at));
+            self.requests.insert(reqid, (awaited, versions));
         }
     }
 }
@@ -56,16 +78,28 @@ fn is_logged(pg: &PgCopy, op: &ClientOp) -> bool {
 }
 
 impl Primary {
-    /// A request is in the log. All members have its entry, but its data may be on a single disk: then it waits.
-    pub(crate) fn answer_when_recovered(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, recorded: Recorded) {
-        // Not that of a renewal: later requests would pass it while it waits for that to commit.
-        let version = self.unanswered.requests.get(&op.reqid).map_or(recorded.version, |(_, first)| *first);
+    /// A request is in the log. All members have its entry, but its data may be on a single disk: then it waits. Returns it if
+    /// an operator has given up what it wrote, so that it has to be carried out again. (Ceph acknowledges it.)
+    pub(crate) fn answer_when_recovered(
+        &mut self,
+        pg: &mut PgCopy,
+        env: &mut Env,
+        op: ClientOp,
+        recorded: Recorded,
+    ) -> Option<ClientOp> {
+        // Not the version of a renewal: later requests would pass it while it waits for that to commit.
+        let Versions { write, first: version, .. } = self.unanswered.versions(&pg.log, op.reqid, recorded.version);
         let Some(soid) = self.unrecovered_part(pg, &op.head(), version) else {
             self.unanswered.requests.remove(&op.reqid);
-            return pg.answer_again(env, op, Recorded { version, ..recorded });
+            if !write.is_zero() && is_write_given_up(&pg.log, &op.head(), write) {
+                return Some(ClientOp { recorded: None, ..op });
+            }
+            pg.answer_again(env, op, Recorded { version, ..recorded });
+            return None;
         };
         self.unanswered.follow(pg, env, op.reqid, soid.clone(), recorded.version);
         self.wait_for_object(pg, env, ClientOp { recorded: Some(Box::new(recorded)), ..op }, soid);
+        None
     }
 
     /// A request is dropped because of a backoff, and its client repeats it only when that ends.
@@ -120,13 +154,19 @@ impl Primary {
     }
 
     fn renew(&mut self, pg: &mut PgCopy, env: &mut Env, reqid: OsdReqId) {
-        let Some((soid, first)) = self.unanswered.requests.remove(&reqid) else { return };
-        let Some(recorded) = pg.log.request(&reqid).filter(|_| self.is_unrecovered(pg, &soid)) else { return };
+        let Some((soid, _)) = self.unanswered.requests.get(&reqid).cloned() else { return };
+        let Some(recorded) = pg.log.request(&reqid).filter(|_| self.is_unrecovered(pg, &soid)) else {
+            self.unanswered.requests.remove(&reqid);
+            return;
+        };
+        let versions =
+            Versions { last: pg.next_version(), ..self.unanswered.versions(&pg.log, reqid, recorded.version) };
         let entry = LogEntry {
             // The only kind that changes no object.
             op: LogOp::Error,
             soid: soid.clone(),
-            version: pg.next_version(),
+            version: versions.last,
+            prior_version: versions.write,
             reqid,
             user_version: recorded.user_version,
             return_code: recorded.return_code,
@@ -137,6 +177,6 @@ impl Primary {
         let (txn, stats) = (Transaction::new(), ObjectStatSum::default());
         let ws = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
         self.submit_write(pg, env, None, reqid, ws);
-        self.unanswered.requests.insert(reqid, (soid, first));
+        self.unanswered.requests.insert(reqid, (soid, versions));
     }
 }

@@ -169,7 +169,8 @@ impl Primary {
 
     /// Locks an object so that it can be sent. False if it has to wait.
     fn may_send(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject) -> bool {
-        if self.waits_for_family(pg, env, soid) {
+        // If it was just fetched in place of a bad copy, the store may not show it yet, and it may hold a slot already.
+        if self.recovery.is_recovering(soid) || self.waits_for_family(pg, env, soid) {
             return false;
         }
         self.interrupt_copies(pg, env, |op| op.msg.hobj.is_same_family(soid));

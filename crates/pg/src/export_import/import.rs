@@ -60,6 +60,7 @@ pub fn import(
         bytes: 0,
         clones: SnapMap::default(),
         at: None,
+        info: None,
         known: KnownBlocks::default(),
         may_share: false,
         submit,
@@ -90,6 +91,7 @@ pub fn import(
             return Err(FileError::Misplaced(frames.last()).into());
         }
     }
+    importer.end_object();
     importer.flush()?;
     importer.finish(skipped)?;
     Ok(frames.totals())
@@ -104,6 +106,8 @@ struct Importer<'a, 'b> {
     clones: SnapMap,
     /// The object that the following data and omap frames belong to.
     at: Option<GHObject>,
+    /// Its info, which is written last: backfill would keep an incomplete object that has the right version.
+    info: Option<Bytes>,
     /// The data of its family so far, and whether it may share any.
     known: KnownBlocks,
     may_share: bool,
@@ -115,7 +119,8 @@ impl Importer<'_, '_> {
     fn object(&mut self, frame: Frame) -> Result<bool, ImportError> {
         let coll = self.coll;
         match frame {
-            Frame::Object(o) => {
+            Frame::Object(mut o) => {
+                self.end_object();
                 let oid = o.oid;
                 let follows_clone = self.at.as_ref().is_some_and(|at| at.hobj.is_same_family(&oid.hobj));
                 self.may_share = (follows_clone || oid.hobj.is_snap()) && o.size >= SHARED_MIN;
@@ -127,7 +132,8 @@ impl Importer<'_, '_> {
                 self.bytes += o.attrs.values().map(Bytes::len).sum::<usize>() + o.omap_header.len();
                 self.txn.push(TxOp::Touch { coll, oid: oid.clone() });
                 self.txn.push(TxOp::Truncate { coll, oid: oid.clone(), size: o.size });
-                self.txn.ops.extend(hint(coll, &oid, o.attrs.get(OI_ATTR.as_bytes())));
+                self.info = o.attrs.remove(OI_ATTR.as_bytes());
+                self.txn.ops.extend(hint(coll, &oid, self.info.as_ref()));
                 self.txn.push(TxOp::SetAttrs { coll, oid: oid.clone(), attrs: o.attrs });
                 if !o.omap_header.is_empty() {
                     self.txn.push(TxOp::OmapSetHeader { coll, oid: oid.clone(), header: o.omap_header });
@@ -153,6 +159,12 @@ impl Importer<'_, '_> {
             self.flush()?;
         }
         Ok(true)
+    }
+
+    fn end_object(&mut self) {
+        if let Some((oid, info)) = self.at.clone().zip(self.info.take()) {
+            self.txn.push(TxOp::SetAttrs { coll: self.coll, oid, attrs: [(OI_ATTR.into(), info)].into() });
+        }
     }
 
     /// Writes data, and shares the blocks that an earlier member of the family has in the same place.

@@ -161,6 +161,20 @@ fn an_import_interrupted_anywhere_leaves_no_pg_or_one_marked_as_being_deleted() 
 }
 
 #[test]
+fn an_object_has_no_version_until_all_of_it_is_imported() {
+    let (mut store, big) = (a_pg(), oid("a", SNAP_HEAD));
+    let data = Bytes::from(vec![7; 9 << 20]);
+    let ops = vec![TxOp::Write { coll: coll(), oid: big.clone(), off: 0, data: data.clone(), fadvise: 0 }];
+    store.apply(&Transaction { ops }).unwrap();
+    let (file, _) = exported(&store);
+    for upto in 1..8 {
+        let (copy, _) = imported(&file, upto);
+        let is_whole = copy.read(coll(), &big, 0, u64::MAX).unwrap().is_some_and(|read| read == data);
+        assert!(is_whole || copy.attr(coll(), &big, b"_").unwrap().is_none(), "after {upto} transactions");
+    }
+}
+
+#[test]
 fn a_file_truncated_or_changed_anywhere_is_refused() {
     let (file, _) = exported(&a_pg());
     for at in (0..file.len()).step_by(50_021).chain(file.len() - 60..file.len()) {

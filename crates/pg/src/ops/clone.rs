@@ -13,7 +13,7 @@ use bytes::Bytes;
 use denc::{Encoder, to_bytes};
 use messages::MOSDOp;
 use os::TxOp;
-use types::errno::{EBUSY, EINVAL, ENOENT};
+use types::errno::{EBUSY, EINVAL, EIO, ENOENT};
 use types::osd_op::op_flag;
 use types::{
     HObject, IntervalSet, LogEntry, LogOp, ObjectInfo, ObjectModDesc, SNAP_HEAD, SnapId, SnapSet, object_flag, osd_flag,
@@ -247,7 +247,11 @@ impl Exec<'_, '_> {
         };
         // A clone that our disk has lost or damaged comes from another copy first.
         let clone = context_of(self.env, &source, || false)?.obs;
-        if !clone.exists || clone.oi.is_whiteout() {
+        if !clone.exists {
+            // The snapset has it, so it is lost, and there is no other copy. Ceph would delete the head as well.
+            return Err(EIO.into());
+        }
+        if clone.oi.is_whiteout() {
             return self.rollback_to_nothing();
         }
         self.restore(snap, clone.oi);

@@ -59,6 +59,12 @@ impl Primary {
 
     /// Stops the transfer of an object. Pieces that are still being read must not get into the next one.
     pub(crate) fn stop_transfer(&mut self, pg: &mut PgCopy, soid: &HObject) {
+        // These may have the only readable copies now. A pull checks the version, which says nothing during a repair.
+        for osd in self.recovery.unconfirmed(soid) {
+            if !self.scrub.repairs.replaces_copy_of(soid, osd) {
+                self.missing_loc.add_location(soid, osd);
+            }
+        }
         self.recovery.stop(soid);
         pg.pieces.forget(|p| p.transfer.info.soid == *soid);
         pg.drop_temp_object(soid);

@@ -8,6 +8,7 @@ mod backoff_order;
 mod caps;
 mod cluster;
 mod compare;
+mod damage_sweep;
 mod fencing;
 mod lookup_sweep;
 mod lost_sweep;
@@ -303,12 +304,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["send", "write", name, off, text] => {
             c.send_op(primary, name, write_at(num(off) as u64, text));
         }
-        // How many objects are partly recovered on an OSD.
-        ["partial", osd] => {
-            let store = &c.hosts[&num(osd)].live;
-            let (objects, _) = store.list(os::Coll::Temp(c.pgid), &types::GHObject::min(), usize::MAX).unwrap();
-            return Some(objects.len().to_string());
-        }
+        ["partial", osd] => return Some(c.partial(num(osd)).to_string()),
         ["read"] => return Some(format!("{} KiB", std::mem::take(&mut c.bytes_read) >> 10)),
         ["scrub_reads"] => {
             let reads = std::mem::take(&mut c.scrub_reads);

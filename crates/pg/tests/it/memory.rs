@@ -196,6 +196,16 @@ fn a_read_counts_with_its_real_size_once_that_is_known() {
 }
 
 #[test]
+fn a_read_from_the_disk_counts_with_the_blocks_that_it_touches() {
+    let mut c = settled(1);
+    c.send_op(c.leader(), "o", put(&"x".repeat(1 << 20)));
+    c.settle();
+    let read = types::OsdOp::extent(types::op::READ, os::BLOCK - 1, 16 * os::BLOCK + 2, bytes::Bytes::new());
+    c.send_op(c.leader(), "o", vec![read]);
+    assert_eq!(c.client_bytes, 18 * os::BLOCK);
+}
+
+#[test]
 fn reads_that_queued_behind_a_write_are_answered_a_few_at_a_time_and_before_later_writes() {
     let mut c = settled(1);
     c.send_op(c.leader(), "o", put("x"));

@@ -7,7 +7,8 @@ use pg::Pg;
 use types::pool::PgMergeMeta;
 use types::{GHObject, OsdId, PgId, SpgId};
 
-use crate::cluster::{Cluster, pgid, put, remove};
+use crate::cluster::{Cluster, get, pgid, put, remove};
+use crate::sweep::restore_health;
 
 fn child_id() -> SpgId {
     PgId::new(1, 1).into()
@@ -128,6 +129,30 @@ fn a_pg_that_returns_during_its_deletion_serves_at_once_and_keeps_the_objects_th
         assert_eq!((c.state(), c.pushed), (format!("active+clean up [{from}]"), 2));
         assert_eq!(objects(&c.hosts[&from].live, pgid()).len(), 6);
     }
+}
+
+#[test]
+fn a_copy_that_could_not_be_read_is_not_kept_when_its_pg_returns() {
+    let mut c = Cluster::new(3, 2, 1);
+    (c.cfg.delete_sleep, c.cfg.target_transaction_size) = (Duration::from_secs(30), 1);
+    let move_to = |c: &mut Cluster, to: [OsdId; 2]| {
+        c.next_map(|inc, _| drop(inc.new_pg_upmap.insert(pgid().pgid, to.to_vec())));
+        c.settle();
+    };
+    move_to(&mut c, [0, 1]);
+    c.send_op(0, "a", put("x"));
+    c.settle();
+    c.make_unreadable(0, "a");
+    c.hold.insert(("MOSDPGPull".to_owned(), 1));
+    c.send_op(0, "a", get());
+    c.settle();
+    c.lose();
+    c.unhold();
+    move_to(&mut c, [1, 2]);
+    assert!(c.pg(0).is_some_and(Pg::is_deleting) && objects(&c.hosts[&0].live, pgid()).len() == 1);
+    move_to(&mut c, [1, 0]);
+    restore_health(&mut c);
+    assert_eq!(c.compare(), "1 objects, identical on [1, 0]");
 }
 
 #[test]

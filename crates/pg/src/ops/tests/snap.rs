@@ -1,6 +1,6 @@
 //! Snapshots: clones, reads at one, rolling back, whiteouts.
 
-use types::errno::{EFBIG, EINVAL, ENOENT, EOLDSNAPC};
+use types::errno::{EFBIG, EINVAL, EIO, ENOENT, EOLDSNAPC};
 use types::{LogOp, SNAP_DIR, osd_flag};
 
 use super::*;
@@ -278,17 +278,37 @@ fn one_write_removes_only_so_many_clones_and_bytes() {
     }
 }
 
-#[test]
-fn a_lost_clone_is_not_removed_together_with_others() {
+fn family_without_clone_4() -> Rig {
     let mut r = family();
-    r.removed_snaps = [(2, 4)].into_iter().collect();
     let (coll, oid) = (Coll::Pg(r.msg.pgid), r.object("o").with_snap(4).into());
     let mut lose = Transaction::new();
     lose.push(TxOp::Remove { coll, oid });
     r.store.apply(&lose).unwrap();
     r.forget();
+    r
+}
+
+#[test]
+fn a_lost_clone_is_not_removed_together_with_others() {
+    let mut r = family_without_clone_4();
+    r.removed_snaps = [(2, 4)].into_iter().collect();
     r.trim("o", 2, 2);
     assert_eq!(r.snapset("o").clones, [4]);
+}
+
+#[test]
+fn a_rollback_to_a_lost_clone_fails_and_keeps_the_head() {
+    let mut r = family_without_clone_4();
+    let before = r.data("o");
+    assert_eq!((r.roll_back("o", 4), r.data("o")), (-EIO, before));
+}
+
+#[test]
+fn an_object_that_one_request_creates_and_deletes_leaves_no_whiteout() {
+    let mut r = Rig::new();
+    r.snaps(5, &[5]);
+    assert_eq!(r.run("o", vec![write_full("x"), plain(op::DELETE)]), 0);
+    assert_eq!((r.sums(), r.counted()), ((0, 0, 0, 0), (0, 0, 0, 0)));
 }
 
 #[test]

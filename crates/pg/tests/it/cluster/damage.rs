@@ -73,7 +73,11 @@ impl Cluster {
     /// The same for some members of its family.
     pub fn make_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&types::HObject) -> bool) {
         for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
+            self.trace(|| format!("osd.{osd} cannot read {}", oid.hobj));
             let host = self.hosts.get_mut(&osd).expect("a host");
+            if host.live.stat(Coll::Pg(self.pgid), &oid).is_ok_and(|stat| stat.is_some_and(|stat| stat.size == 0)) {
+                continue;
+            }
             host.live.make_data_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
             // A new clone may not be durable yet.
             let _ = host.durable.make_data_unreadable(Coll::Pg(self.pgid), &oid);

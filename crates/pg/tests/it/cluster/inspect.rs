@@ -96,6 +96,11 @@ impl Cluster {
         counts.map(|(osd, n)| format!("{n} on osd.{osd}")).collect::<Vec<_>>().join(", ")
     }
 
+    /// How many objects are partly recovered on an OSD.
+    pub fn partial(&self, osd: OsdId) -> usize {
+        self.hosts[&osd].live.list(Coll::Temp(self.pgid), &GHObject::min(), usize::MAX).unwrap().0.len()
+    }
+
     /// Which parts of an object have data, as offset and length; the others are holes.
     pub fn extents(&self, osd: OsdId, name: &str) -> String {
         let (store, coll) = (&self.hosts[&osd].live, Coll::Pg(self.pgid));
