@@ -294,6 +294,18 @@ impl MemStore {
         self.key_lookups_fail = yes;
     }
 
+    fn look_up_attrs(&self, coll: Coll, oid: &GHObject) -> Result<Option<&SortedMap<ByteStr, Bytes>>, ReadError> {
+        match self.look_up(coll, oid)? {
+            Some(o) if o.attrs_unreadable => Err(ReadError::Io {
+                coll,
+                oid: oid.clone().into(),
+                off: 0,
+                why: "the attributes cannot be read".into(),
+            }),
+            found => Ok(found.map(|o| &o.attrs)),
+        }
+    }
+
     fn look_up(&self, coll: Coll, oid: &GHObject) -> Result<Option<&Object>, ReadError> {
         match self.lookups_fail {
             true => Err(ReadError::Io { coll, oid: oid.clone().into(), off: 0, why: "unreadable index".to_owned() }),
@@ -560,19 +572,11 @@ impl ObjectRead for MemStore {
     }
 
     fn attr(&self, coll: Coll, oid: &GHObject, name: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        match self.look_up(coll, oid)? {
-            Some(o) if o.attrs_unreadable => Err(ReadError::Io {
-                coll,
-                oid: oid.clone().into(),
-                off: 0,
-                why: "the attributes cannot be read".into(),
-            }),
-            found => Ok(found.and_then(|o| o.attrs.get(name).cloned())),
-        }
+        Ok(self.look_up_attrs(coll, oid)?.and_then(|attrs| attrs.get(name).cloned()))
     }
 
     fn attrs(&self, coll: Coll, oid: &GHObject) -> Result<Option<SortedMap<ByteStr, Bytes>>, ReadError> {
-        Ok(self.look_up(coll, oid)?.map(|o| o.attrs.clone()))
+        Ok(self.look_up_attrs(coll, oid)?.cloned())
     }
 
     fn omap_header(&self, coll: Coll, oid: &GHObject) -> Result<Bytes, ReadError> {

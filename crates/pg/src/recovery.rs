@@ -59,6 +59,8 @@ impl Work {
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     objects: BTreeMap<HObject, Work>,
+    /// Pushes that were stopped after their last piece. If our copy cannot be read, these OSDs may get the only good ones.
+    unconfirmed: BTreeMap<HObject, SortedMap<OsdId, Transfer>>,
     /// Objects that hold a slot of the OSD.
     slotted: BTreeSet<HObject>,
     pub awaited: AwaitedQueue,
@@ -119,7 +121,10 @@ impl Recovery {
 
     /// Stops what is being done for an object.
     pub fn stop(&mut self, soid: &HObject) {
-        self.objects.remove(soid);
+        if let Some(Work::Push(mut to)) = self.objects.remove(soid) {
+            to.retain(|_, transfer| transfer.progress.is_complete());
+            self.unconfirmed.insert(soid.clone(), to);
+        }
     }
 
     pub fn salvage(&mut self, soid: &HObject) {
@@ -180,6 +185,7 @@ impl Recovery {
     // --- pushes
 
     pub fn push(&mut self, soid: &HObject, to: SortedMap<OsdId, Transfer>) {
+        self.unconfirmed.remove(soid);
         self.objects.insert(soid.clone(), Work::Push(to));
     }
 
@@ -199,10 +205,11 @@ impl Recovery {
         }
     }
 
-    /// The OSDs that were sent the last piece of an object, and have not confirmed it.
-    pub fn unconfirmed(&self, soid: &HObject) -> Vec<OsdId> {
-        let Some(Work::Push(to)) = self.objects.get(soid) else { return Vec::new() };
-        to.iter().filter(|(_, transfer)| transfer.progress.is_complete()).map(|(osd, _)| *osd).collect()
+    /// The version that an OSD has, if this reply is for the last piece of a push that was stopped.
+    pub fn arrived_late(&mut self, soid: &HObject, osd: OsdId, tid: u64) -> Option<EVersion> {
+        let transfers = self.unconfirmed.get_mut(soid)?;
+        transfers.get(&osd).filter(|transfer| transfer.awaits(tid))?;
+        transfers.remove(&osd).map(|transfer| transfer.info.version)
     }
 
     /// An OSD has the whole object. Gives the transfer, and whether it was the last.

@@ -77,6 +77,13 @@ fn is_logged(pg: &PgCopy, op: &ClientOp) -> bool {
     op.access.write && op.earlier_result(&pg.log).is_some()
 }
 
+/// Whether a request's write was given up. If it was repeated before, another revert may have gone back to the earlier write.
+fn is_undone(log: &PgLog, op: &ClientOp, write: EVersion) -> bool {
+    let is_given_up = |version| is_write_given_up(log, &op.head(), version);
+    let mut all = log.entries().filter(|e| e.reqid == op.reqid && e.soid.is_head() && !e.is_error());
+    !write.is_zero() && is_given_up(write) && all.all(|e| is_given_up(e.version))
+}
+
 impl Primary {
     /// A request is in the log. All members have its entry, but its data may be on a single disk: then it waits. Returns it if
     /// an operator has given up what it wrote, so that it has to be carried out again. (Ceph acknowledges it.)
@@ -91,7 +98,7 @@ impl Primary {
         let Versions { write, first: version, .. } = self.unanswered.versions(&pg.log, op.reqid, recorded.version);
         let Some(soid) = self.unrecovered_part(pg, &op.head(), version) else {
             self.unanswered.requests.remove(&op.reqid);
-            if !write.is_zero() && is_write_given_up(&pg.log, &op.head(), write) {
+            if is_undone(&pg.log, &op, write) {
                 return Some(ClientOp { recorded: None, ..op });
             }
             pg.answer_again(env, op, Recorded { version, ..recorded });

@@ -60,6 +60,11 @@ pub(crate) struct Transfer {
 }
 
 impl Transfer {
+    /// Whether a reply is for the piece that was sent last. Older versions do not give its number.
+    pub fn awaits(&self, tid: u64) -> bool {
+        self.awaited != 0 && (tid == 0 || tid == self.awaited)
+    }
+
     /// Starts again from the beginning.
     pub fn restart(&mut self) {
         self.progress = ObjectRecoveryProgress { first: true, ..ObjectRecoveryProgress::default() };

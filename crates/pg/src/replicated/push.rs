@@ -59,12 +59,6 @@ impl Primary {
 
     /// Stops the transfer of an object. Pieces that are still being read must not get into the next one.
     pub(crate) fn stop_transfer(&mut self, pg: &mut PgCopy, soid: &HObject) {
-        // These may have the only readable copies now. A pull checks the version, which says nothing during a repair.
-        for osd in self.recovery.unconfirmed(soid) {
-            if !self.scrub.repairs.replaces_copy_of(soid, osd) {
-                self.missing_loc.add_location(soid, osd);
-            }
-        }
         self.recovery.stop(soid);
         pg.pieces.forget(|p| p.transfer.info.soid == *soid);
         pg.drop_temp_object(soid);
@@ -117,12 +111,11 @@ impl Primary {
         }
         self.recovery.awaited.note_progress(Direction::Push, env.now.mono);
         for PushReplyOp { soid } in m.replies {
-            let Some(transfer) = self.recovery.pushed_to(&soid, from) else { continue };
-            // Otherwise it answers a push from before the transfer was restarted. Older versions do not give its number.
-            let is_awaited = transfer.awaited != 0 && (tid == 0 || tid == transfer.awaited);
-            if !is_awaited {
-                continue;
+            if let Some(version) = self.recovery.arrived_late(&soid, from, tid) {
+                self.pushed_late(pg, env, &soid, from, version);
             }
+            // Otherwise it answers a push from before the transfer was restarted.
+            let Some(transfer) = self.recovery.pushed_to(&soid, from).filter(|t| t.awaits(tid)) else { continue };
             transfer.awaited = 0;
             if transfer.progress.data_complete && transfer.progress.omap_complete {
                 self.pushed(pg, env, &soid, from);
@@ -189,6 +182,17 @@ impl Primary {
         }
     }
 
+    /// The same after we have stopped the push. That matters only if we now lack the object ourselves.
+    fn pushed_late(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, to: OsdId, version: EVersion) {
+        if pg.missing.get(soid).is_some_and(|item| item.need == version) {
+            if let Some(missing) = self.peers.missing.get_mut(&to) {
+                missing.got(soid, version);
+            }
+            self.missing_loc.add_location(soid, to);
+            self.resume(pg, env);
+        }
+    }
+
     /// The session with an OSD was lost: requests again what it was to send, and sends again from the beginning what it
     /// was to get.
     pub(crate) fn transfer_again(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
@@ -231,12 +235,19 @@ impl Replica {
             }
             let is_first_or_last = push.before_progress.first || push.after_progress.is_complete();
             let has_the_rest = |info| pg.has_old_copies(env, info) && pg.has_shared_blocks(env, info);
+            let (soid, version) = (push.soid.clone(), push.recovery_info.version);
             if is_first_or_last && !has_the_rest(&push.recovery_info) {
                 // Our log may be shorter than the primary's, a clone may have been salvaged, or this push may be a repeated one.
-                pg.refuse_object(env, from, push.soid);
+                let is_repeated = !m.is_repair
+                    && !pg.missing.contains(&soid)
+                    && pg.stored_version(env.store, &soid).is_ok_and(|stored| stored == Some(version));
+                // The primary may be unable to read the rest.
+                match is_repeated && push.before_progress.first && push.after_progress.is_complete() {
+                    true => replies.push(PushReplyOp { soid }),
+                    false => pg.refuse_object(env, from, soid),
+                }
                 continue;
             }
-            let (soid, version) = (push.soid.clone(), push.recovery_info.version);
             let is_later = |write: EVersion| match m.is_repair {
                 false => write > version,
                 // An operator may have chosen a copy that is older than ours.

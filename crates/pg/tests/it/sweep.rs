@@ -348,7 +348,7 @@ fn give_up(seed: u64, osds: usize) {
 }
 
 /// One or more operations of any kind that changes data, mostly small writes. Offsets are multiplied by `scale`.
-fn some_change(c: &Cluster, rng: &mut Rng, text: &str, scale: u64) -> Vec<OsdOp> {
+pub fn some_change(c: &Cluster, rng: &mut Rng, text: &str, scale: u64) -> Vec<OsdOp> {
     let (off, len) = (scale * rng.below(3000) as u64, 1 + scale * rng.below(300) as u64);
     let mut ops = match rng.below(24) {
         0 => remove(),

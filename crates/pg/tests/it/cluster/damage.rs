@@ -1,9 +1,9 @@
 //! Damage to what a disk holds, which nobody is told of.
 
 use bytes::Bytes;
-use os::{Coll, ObjectRead, Transaction, TxOp};
+use os::{ApplyError, Coll, MemStore, ObjectRead, Transaction, TxOp};
 use sorted::SortedMap;
-use types::{GHObject, OsdId, features};
+use types::{GHObject, HObject, OsdId, features};
 
 use super::Cluster;
 
@@ -71,35 +71,41 @@ impl Cluster {
     }
 
     /// The same for some members of its family.
-    pub fn make_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&types::HObject) -> bool) {
-        for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
-            self.trace(|| format!("osd.{osd} cannot read {}", oid.hobj));
-            let host = self.hosts.get_mut(&osd).expect("a host");
-            if host.live.stat(Coll::Pg(self.pgid), &oid).is_ok_and(|stat| stat.is_some_and(|stat| stat.size == 0)) {
-                continue;
-            }
-            host.live.make_data_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
-            // A new clone may not be durable yet.
-            let _ = host.durable.make_data_unreadable(Coll::Pg(self.pgid), &oid);
-        }
+    pub fn make_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&HObject) -> bool) {
+        self.damage(osd, name, is_chosen, |store, coll, oid| match store.stat(coll, oid) {
+            Ok(Some(stat)) if stat.size == 0 => Ok(()),
+            _ => store.make_data_unreadable(coll, oid),
+        });
     }
 
     /// The same for its attributes, while its OSD is stopped.
-    pub fn make_attrs_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&types::HObject) -> bool) {
-        for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
-            let host = self.hosts.get_mut(&osd).expect("a host");
-            host.durable.make_attrs_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
-            host.live.make_attrs_unreadable(Coll::Pg(self.pgid), &oid).expect("it is there");
-        }
+    pub fn make_attrs_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&HObject) -> bool) {
+        self.damage(osd, name, is_chosen, MemStore::make_attrs_unreadable);
+    }
+
+    /// The same for its omap.
+    pub fn make_omap_unreadable_if(&mut self, osd: OsdId, name: &str, is_chosen: fn(&HObject) -> bool) {
+        self.damage(osd, name, is_chosen, MemStore::make_omap_unreadable);
     }
 
     /// The same for one block.
     pub fn damage_block(&mut self, osd: OsdId, name: &str, off: u64) {
-        for oid in self.named(osd, name) {
+        self.damage(osd, name, |_| true, |store, coll, oid| store.make_block_unreadable(coll, oid, off));
+    }
+
+    fn damage(
+        &mut self,
+        osd: OsdId,
+        name: &str,
+        is_chosen: fn(&HObject) -> bool,
+        damage: impl Fn(&mut MemStore, Coll, &GHObject) -> Result<(), ApplyError>,
+    ) {
+        for oid in self.named(osd, name).into_iter().filter(|oid| is_chosen(&oid.hobj)) {
+            self.trace(|| format!("osd.{osd} damages {}", oid.hobj));
             let host = self.hosts.get_mut(&osd).expect("a host");
-            for store in [&mut host.live, &mut host.durable] {
-                store.make_block_unreadable(Coll::Pg(self.pgid), &oid, off).expect("it is there");
-            }
+            damage(&mut host.live, Coll::Pg(self.pgid), &oid).expect("it is there");
+            // A new object may not be durable yet.
+            let _ = damage(&mut host.durable, Coll::Pg(self.pgid), &oid);
         }
     }
 

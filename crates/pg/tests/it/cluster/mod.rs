@@ -681,11 +681,17 @@ impl Cluster {
 
     /// Ends the oldest prefetch, and returns its accesses. Unless it `stays`, what it has read is gone again at once.
     pub fn end_prefetch(&mut self, osd: OsdId, stays: bool) -> Option<Vec<Access>> {
+        let accesses = self.finish_prefetch(osd, stays)?;
+        self.settle();
+        Some(accesses)
+    }
+
+    /// The same, but nothing else happens.
+    pub fn finish_prefetch(&mut self, osd: OsdId, stays: bool) -> Option<Vec<Access>> {
         let host = self.hosts.get_mut(&osd).expect("a host");
         let (token, accesses) = host.prefetches.pop_front()?;
         host.prefetched.extend(accesses.iter().filter(|_| stays).cloned());
         self.with_pg(osd, |pg, env| pg.read_done(env, token, Ok(None)));
-        self.settle();
         Some(accesses)
     }
 
