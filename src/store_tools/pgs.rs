@@ -78,7 +78,7 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     let whoami = offline.superblock.whoami;
     if dry_run {
         cli::say!("PG {pgid} of osd.{} can be imported into osd.{whoami}: {totals}", head.whoami);
-        let free = room(&store);
+        let free = room(&store.statfs());
         if totals.bytes > free {
             cli::say!(
                 "its store has only {} MiB for it, which is too little unless clones share much data",
@@ -95,7 +95,7 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     let mut is_full = false;
     let imported = export_import::import(read()?, &store, admitted.bits, admitted.extra, &mut |txn| {
         // Metadata is written twice: to the log, and at the checkpoint.
-        is_full = 2 * export_import::bytes_in(&txn) > room(&store);
+        is_full = 2 * export_import::bytes_in(&txn) > room(&store.statfs());
         if is_full { Err("it is full".to_owned()) } else { submit(txn) }
     });
     if is_full {
@@ -119,11 +119,12 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
 }
 
 /// How much an import may add. The store itself would accept more than lets its OSD work.
-fn room(store: &Store) -> u64 {
+fn room(space: &os::Statfs) -> u64 {
     /// Like the default of `osd_failsafe_full_ratio`.
     const KEPT_PERCENT: u64 = 3;
-    let space = store.statfs();
-    space.available.saturating_sub(space.total / 100 * KEPT_PERCENT)
+    // As for the OSD, what other files take on a shared file system does not count.
+    let total = space.total.min(space.allocated + space.internal_metadata + space.available);
+    space.available.saturating_sub((total / 100 * KEPT_PERCENT).max(types::osd_stat::failsafe_bytes(total)))
 }
 
 pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
@@ -156,4 +157,19 @@ pub fn remove_pg(at: &StoreArg, pgid: &str, yes: bool) -> Result<i32> {
     store.close()?;
     cli::say!("removed PG {pgid} with {removed} objects from osd.{whoami}");
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_import_leaves_the_room_that_the_osd_needs_and_no_more() {
+        let mib = |total: u64, allocated: u64, available: u64| {
+            let (total, allocated, available) = (total << 20, allocated << 20, available << 20);
+            room(&os::Statfs { total, allocated, available, ..os::Statfs::default() }) >> 20
+        };
+        assert_eq!(mib(300_000, 2_000, 8_000), 7_700);
+        assert_eq!(mib(1_000, 910, 90), 0);
+    }
 }
