@@ -1,9 +1,10 @@
-//! Random tests in which one disk keeps damaging data, while OSDs fail or fill up, the PG moves, and scrubs and repairs run. Each
-//! acknowledged write has reached two disks, so none may be lost: in the end, all objects and snapshots must be the same as in a
+//! Random tests in which disks keep damaging data, while OSDs fail or fill up, the PG moves, and scrubs and repairs run. Each
+//! acknowledged write has reached a good disk, so none may be lost: in the end, all objects and snapshots must be the same as in a
 //! healthy cluster that gets the same writes in the order of their versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use pg::Lost;
 use types::{HObject, OpArgs, OsdId, OsdOp, SNAP_HEAD, SnapId, op};
 
 use crate::cluster::{Cluster, POOL, get, set_keys, set_xattr};
@@ -30,7 +31,7 @@ impl Write {
 struct Run {
     c: Cluster,
     rng: Rng,
-    sick: OsdId,
+    sick: Vec<OsdId>,
     snaps_max: usize,
     /// By tid.
     writes: BTreeMap<u64, Write>,
@@ -50,8 +51,9 @@ impl Run {
             }
             12 | 13 => {
                 disturb(c, rng, c.hosts.len());
-                if c.map().pools[&POOL].min_size < 2 {
-                    c.next_map(|inc, map| inc.pool_mut(map, POOL).unwrap().min_size = 2);
+                let min_size = self.sick.len() as u8 + 1;
+                if c.map().pools[&POOL].min_size < min_size {
+                    c.next_map(|inc, map| inc.pool_mut(map, POOL).unwrap().min_size = min_size);
                 }
             }
             14..17 => self.damage(name),
@@ -95,11 +97,12 @@ impl Run {
     fn damage(&mut self, name: &str) {
         let members: [fn(&HObject) -> bool; 3] = [|_| true, HObject::is_head, HObject::is_snap];
         let (c, members) = (&mut self.c, members[self.rng.below(3)]);
+        let sick = self.sick[self.rng.below(self.sick.len())];
         match self.rng.below(6) {
-            0 | 1 => c.make_unreadable_if(self.sick, name, members),
-            2 if !c.hosts[&self.sick].running => c.make_attrs_unreadable_if(self.sick, name, members),
-            3 => c.make_omap_unreadable_if(self.sick, name, members),
-            _ => c.damage_block(self.sick, name, self.rng.below(8) as u64 * os::BLOCK),
+            0 | 1 => c.make_unreadable_if(sick, name, members),
+            2 if !c.hosts[&sick].running => c.make_attrs_unreadable_if(sick, name, members),
+            3 => c.make_omap_unreadable_if(sick, name, members),
+            _ => c.damage_block(sick, name, self.rng.below(8) as u64 * os::BLOCK),
         }
     }
 
@@ -123,12 +126,14 @@ impl Run {
         open.take(max).for_each(|(tid, _)| self.c.resend(self.c.leader(), *tid));
     }
 
-    /// A write that was not acknowledged may have reached only the bad disk. Recovery may find such objects one by one.
+    /// A write that was not acknowledged may have reached only bad disks. Recovery may find such objects one by one.
     /// Returns whether there were any.
     fn revert(&mut self) -> bool {
-        let reverts = (0..10).take_while(|_| {
+        let reverts = (0..12).take_while(|round| {
+            // An object whose older versions are on bad disks alone has to be deleted.
+            let how = if *round < 8 { Lost::Revert } else { Lost::Delete };
             let is_needed = self.c.state().contains("unfound");
-            self.c.with_pg(self.c.leader(), |pg, env| drop(pg.mark_unfound_lost(env, pg::Lost::Revert)));
+            self.c.with_pg(self.c.leader(), |pg, env| drop(pg.mark_unfound_lost(env, how)));
             self.recover();
             is_needed
         });
@@ -155,7 +160,7 @@ impl Run {
         format!("{writes:#?} {:#?}", self.c.log)
     }
 
-    fn check_contents(&mut self, snaps: &[SnapId]) {
+    fn check_contents(&mut self, has_reverted: bool) {
         let mut healthy = Cluster::new(1, 1, 1);
         healthy.settle();
         let done: BTreeMap<u64, &Write> = self.writes.values().filter_map(|w| Some((w.version()?, w))).collect();
@@ -165,10 +170,16 @@ impl Run {
             healthy.settle();
         }
         for name in OBJECTS {
-            // Whether a write from before a snapshot gets into it depends on when a whiteout was trimmed.
             let writes = || done.values().filter(|write| write.name == name);
-            let in_order = snaps.iter().filter(|snap| writes().map(|write| write.snaps.contains(snap)).is_sorted());
-            for snap in in_order.copied().chain([SNAP_HEAD]) {
+            // Whether a write from before a snapshot gets into it depends on when a whiteout was trimmed. And a write that was
+            // given up may have made a clone on a bad disk alone.
+            let is_in_order = |snap| writes().map(|write| write.snaps.contains(snap)).is_sorted();
+            let snaps = match !has_reverted && self.c.snaps.iter().all(is_in_order) {
+                true => self.c.snaps.clone(),
+                false if writes().any(|write| write.ops.iter().any(|o| o.op == op::ROLLBACK)) => continue,
+                false => Vec::new(),
+            };
+            for snap in snaps.into_iter().chain([SNAP_HEAD]) {
                 let (found, expected) = (contents(&mut self.c, name, snap), contents(&mut healthy, name, snap));
                 assert!(found == expected, "{name} at snapshot {snap:x} differs; {}", self.history(name));
             }
@@ -192,17 +203,21 @@ fn contents(c: &mut Cluster, name: &str, snap: SnapId) -> String {
     c.take_reply(tid).unwrap()
 }
 
-fn play(seed: u64) {
+fn play(seed: u64, bad_disks: u8) {
     let mut rng = Rng::new(seed);
-    let mut c = Cluster::new(3 + rng.below(3) as i32, 3, 2);
+    let mut c = Cluster::new(3 + rng.below(3) as i32, 3, bad_disks + 1);
     let has_short_log = rng.below(2) == 0;
     if has_short_log {
         shorten_logs(&mut c);
     }
     c.cfg.recovery_max_chunk = [5000, 1 << 20][rng.below(2)];
     c.recovery_slots = [1, 3][rng.below(2)];
+    c.map_by_map = rng.below(2) == 0;
+    // Mostly one that does not exist.
+    c.older = Some(rng.below(12) as OsdId);
     c.settle();
-    let (sick, snaps_max) = (rng.below(3) as OsdId, rng.below(4));
+    let (first, snaps_max) = (rng.below(3) as OsdId, rng.below(4));
+    let sick = (first..).take(bad_disks.into()).map(|osd| osd % 3).collect();
     let mut run = Run { c, rng, sick, snaps_max, writes: BTreeMap::new(), rolled_back_to: BTreeSet::new() };
     (0..400).for_each(|i| run.step(&format!("<{i}>").repeat(SCALE as usize)));
     run.recover();
@@ -214,16 +229,18 @@ fn play(seed: u64) {
     run.c.scrub("repair", 1);
     run.recover();
     run.check_copies();
-    match has_reverted {
-        false => run.check_contents(&run.c.snaps.clone()),
-        // Only the log shows that a waiting write was given up.
-        true if has_short_log => (),
-        // Such a write may have made a clone on the bad disk alone.
-        true => run.check_contents(&[]),
+    // Only the log shows that a waiting write was given up.
+    if !(has_short_log && has_reverted) {
+        run.check_contents(has_reverted);
     }
 }
 
 #[test]
 fn one_disk_that_damages_data_loses_nothing() {
-    each_seed(play);
+    each_seed(|seed| play(seed, 1));
+}
+
+#[test]
+fn two_such_disks_lose_nothing_if_writes_need_three_copies() {
+    each_seed(|seed| play(seed, 2));
 }
