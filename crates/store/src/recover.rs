@@ -105,6 +105,8 @@ fn replay(
     if mark.wal_pos % superblock.wal_ring > devices.wal.len() {
         return Err(OpenError::TruncatedLog { len: devices.wal.len(), mark: mark.wal_pos % superblock.wal_ring });
     }
+    // After a failed sync, the page cache can hold a batch that no later sync writes.
+    devices.wal.drop_cached(0, devices.wal.len());
     let from_mark = || {
         let mut wal = Wal::new(devices.wal.clone(), superblock.wal_ring, superblock.tag(), mark);
         wal.damage = damage;

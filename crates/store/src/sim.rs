@@ -120,6 +120,8 @@ struct Inner {
     unreadable: SortedSet<u64>,
     /// Pages of which the page cache has wrong contents.
     misread: BTreeSet<u64>,
+    /// Pages whose sync has failed. As in Linux, they count as clean: no later sync writes them.
+    unwritten: BTreeSet<u64>,
     /// Pages that share their space with a snapshot.
     shared: BTreeSet<u64>,
     /// This many further reads fail.
@@ -241,6 +243,12 @@ impl SimDevice {
     /// Lets syncs succeed without effect, to check that a test notices.
     pub fn ignore_syncs(&self) {
         locked(&self.inner).ignores_syncs = true;
+    }
+
+    /// The last sync has failed with an I/O error: what it did not write stays in the page cache only.
+    pub fn give_up_unsynced(&self) {
+        let Inner { unsynced, unwritten, .. } = &mut *locked(&self.inner);
+        unwritten.extend(unsynced.drain(..).map(|(_, page, _)| page));
     }
 
     /// Takes a snapshot, which lasts until a crash: overwriting the present pages takes new space, and punching them frees none.
@@ -376,7 +384,11 @@ impl BlockDevice for SimDevice {
 
     fn drop_cached(&self, off: u64, len: u64) {
         let pages = off / PAGE as u64..(off + len).div_ceil(PAGE as u64);
-        locked(&self.inner).misread.retain(|page| !pages.contains(page));
+        let Inner { now, synced, misread, unwritten, .. } = &mut *locked(&self.inner);
+        misread.retain(|page| !pages.contains(page));
+        for page in unwritten.extract_if(pages, |_| true) {
+            now.pages.insert(page, synced.pages.get(&page).unwrap_or(&ZEROS).clone());
+        }
     }
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
@@ -387,7 +399,7 @@ impl BlockDevice for SimDevice {
         };
         let mut inner = locked(&self.inner);
         inner.cache(off, data.len());
-        let Inner { now, unsynced, unreadable, misread, shared, .. } = &mut *inner;
+        let Inner { now, unsynced, unreadable, misread, unwritten, shared, .. } = &mut *inner;
         if let Some(space) = &self.space {
             let is_new = |page: &u64| !now.pages.contains_key(page) || shared.contains(page);
             let new = pieces(off, data.len()).filter(|(page, ..)| is_new(page)).count();
@@ -396,6 +408,7 @@ impl BlockDevice for SimDevice {
         for (page, at, from, n) in pieces(off, data.len()) {
             unreadable.remove(&page);
             misread.remove(&page);
+            unwritten.remove(&page);
             shared.remove(&page);
             let p = now.pages.entry(page).or_insert_with(|| ZEROS.clone());
             if p[at..at + n] != data[from..from + n] {

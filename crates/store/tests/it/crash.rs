@@ -90,7 +90,7 @@ impl Plan {
     }
 
     /// The process ends after `ops` writes and syncs, but what it wrote stays in memory, where the next process finds it.
-    /// Power fails while that one works. `None` when the first one came to its end.
+    /// Every second time it is there only, as after an I/O error. Power fails while that one works. `None` when the first one came to its end.
     fn run_twice(&self, ops: u64, lost: CrashLoss) -> Option<Result<(), String>> {
         let disk = self.disk();
         disk.fail_after(Some(ops));
@@ -99,6 +99,9 @@ impl Plan {
             return None;
         }
         disk.fail_after(None);
+        if ops % 2 == 1 {
+            [&disk.block, &disk.wal, &disk.kv].into_iter().for_each(|device| device.give_up_unsynced());
+        }
         let found = open(&disk).map(|store| contents(&store).expect("it can be read")).expect("it opens");
         let Some(there) = self.states[acked..=submitted].iter().position(|state| *state == found) else {
             return Some(Err("an acknowledged transaction is gone, or one is half there".to_owned()));
