@@ -183,7 +183,7 @@ fn value(rng: &mut Rng, max: u64) -> Bytes {
 }
 
 /// No two blocks are alike. It shrinks to nearly nothing, to a bit more than half, or not at all.
-fn data(rng: &mut Rng, max: u64) -> Bytes {
+pub fn data(rng: &mut Rng, max: u64) -> Bytes {
     let (len, mut own) = (rng.below(max) as usize, Rng(rng.next()));
     let (mut data, step) = (vec![b'.'; len.next_multiple_of(8)], [1024, 1024, 16, 8][own.below(4) as usize]);
     data.chunks_mut(step).for_each(|part| part[..8].copy_from_slice(&own.next().to_le_bytes()));

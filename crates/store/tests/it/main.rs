@@ -7,6 +7,7 @@ mod compression;
 mod crash;
 mod damage;
 mod defragment;
+mod families;
 mod files;
 mod fragmented;
 mod full;
