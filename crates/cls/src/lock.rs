@@ -357,6 +357,13 @@ mod tests {
     }
 
     #[test]
+    fn a_lock_that_would_last_beyond_2106_is_held() {
+        let mut o = Object::default();
+        let mut take = |cookie| o.call("lock", "lock", &lock_op("lk", kind::EXCLUSIVE, cookie, "", u32::MAX, 0));
+        assert_eq!([take("c1"), take("c2")], [Ok(vec![]), Err(EBUSY)]);
+    }
+
+    #[test]
     fn an_exclusive_lock_excludes_others_until_it_is_released() {
         let mut o = Object::default();
         let take = |o: &mut Object, cookie| o.call("lock", "lock", &lock_op("lk", kind::EXCLUSIVE, cookie, "", 0, 0));

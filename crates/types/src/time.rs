@@ -16,8 +16,8 @@ impl UTime {
     pub const ZERO: Self = Self { sec: 0, nsec: 0 };
 
     pub fn from_duration(since_1970: Duration) -> Self {
-        // Like Ceph, seconds are 32 bits and wrap in 2106.
-        Self { sec: since_1970.as_secs() as u32, nsec: since_1970.subsec_nanos() }
+        // Seconds have 32 bits. Like Ceph's sums, a later time becomes the last second, in 2106.
+        Self { sec: since_1970.as_secs().try_into().unwrap_or(u32::MAX), nsec: since_1970.subsec_nanos() }
     }
 
     pub fn to_duration(self) -> Duration {

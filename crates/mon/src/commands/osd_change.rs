@@ -522,7 +522,7 @@ fn check_network(addr: &EntityAddr) -> Result<(), Fail> {
 fn plus(now: UTime, secs: f64) -> UTime {
     let last = UTime { sec: u32::MAX, nsec: 0 }.to_duration();
     let span = std::time::Duration::try_from_secs_f64(secs.max(0.0)).unwrap_or(last);
-    UTime::from_duration(now.to_duration().saturating_add(span).min(last))
+    UTime::from_duration(now.to_duration().saturating_add(span))
 }
 
 pub fn blocklist_clear(c: &mut Cmd) -> CmdResult {
