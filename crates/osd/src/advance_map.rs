@@ -59,7 +59,11 @@ impl Osd {
             let target = id.pgid.merge_target(old.pg_num, new.pg_num);
             let itself = || id.pgid.is_merge_target(old.pg_num, new.pg_num).then_some(id.pgid);
             if let Some(pgid) = target.or_else(itself) {
-                targets.entry(SpgId { pgid, ..id }).or_insert_with(|| pg.map().clone());
+                // After a crash at a gap in the maps, each PG is at its stored one, and an idle one may not know all siblings.
+                let newest: &mut Arc<OsdMap> = targets.entry(SpgId { pgid, ..id }).or_insert_with(|| pg.map().clone());
+                if newest.epoch < pg.map().epoch {
+                    newest.clone_from(pg.map());
+                }
             }
         }
         targets
@@ -90,5 +94,31 @@ impl Osd {
         self.pg_cfg.pgs = self.pgs.len();
         cx.log(Level::Info, format!("merged {expected:?} into pg {target}"));
         self.advance_one(cx, target, map);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{PgId, PgPool};
+
+    use super::*;
+    use crate::testing::{at, osd};
+
+    #[test]
+    fn a_merge_includes_the_pgs_that_the_map_of_its_target_did_not_have_yet() {
+        let map = |epoch, pg_num| {
+            let mut map = OsdMap::default();
+            map.epoch = epoch;
+            map.pools.insert(1, PgPool { kind: 1, size: 1, pg_num, pgp_num: 1, ..PgPool::default() }.into());
+            Arc::new(map)
+        };
+        let ((mut osd, store), mut out) = (osd(), Vec::new());
+        let cx = Cx { now: at(0), store: &store, out: &mut out };
+        for (seed, map) in [(0, map(3, 3)), (3, map(4, 4))] {
+            let id = PgId::new(1, seed).into();
+            let pg = Pg::placeholder(id, &mut osd.env(&cx, &map));
+            osd.pgs.insert(id, pg);
+        }
+        assert!(osd.merge_targets(&map(90, 1)).values().map(|before| before.epoch).eq([4]));
     }
 }

@@ -217,7 +217,8 @@ impl Osd {
         let Some(maps) = &mut self.maps else { return };
         // After a restart a PG continues from the epoch that it has stored, which may be older than its current one.
         let needed = self.pgs.values().map(Pg::stored_at).min().unwrap_or(maps.epoch());
-        if let Some(txn) = maps.trim(needed.min(self.cluster_maps.oldest)) {
+        let txn = maps.trim(needed.min(self.cluster_maps.oldest));
+        if let Some(txn) = txn.or_else(|| maps.trim_stragglers(cx.store, needed)) {
             self.submit_own(cx, txn);
         }
     }

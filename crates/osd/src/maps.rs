@@ -51,6 +51,8 @@ pub struct Maps {
     cache: BTreeMap<Epoch, Arc<OsdMap>>,
     /// The newest epochs, encoded: the full map, and the incremental if one was received.
     recent: BTreeMap<Epoch, (Bytes, Option<Bytes>)>,
+    /// Where [`Self::trim_stragglers`] goes on.
+    unsearched: Option<GHObject>,
 }
 
 fn meta_object(name: &str) -> GHObject {
@@ -70,6 +72,10 @@ pub(crate) fn inc_object(epoch: Epoch) -> GHObject {
     meta_object(&format!("inc_osdmap.{epoch}"))
 }
 
+fn epoch_of(oid: &GHObject, prefix: &str) -> Option<Epoch> {
+    oid.hobj.oid.to_string_lossy().strip_prefix(prefix)?.parse().ok()
+}
+
 pub(crate) fn read_whole(store: &dyn ObjectRead, oid: &GHObject) -> Result<Option<Bytes>, MapError> {
     store
         .read(Coll::Meta, oid, 0, u64::from(u32::MAX))
@@ -87,8 +93,7 @@ pub(crate) fn read_full(store: &dyn ObjectRead, epoch: Epoch) -> Result<Option<B
 /// Makes the superblock again from the maps, of which the newest must know the OSD. It does not say when the OSD was last up.
 fn rebuild_superblock(store: &dyn ObjectRead, osd_fsid: Uuid) -> Option<OsdSuperblock> {
     let (objects, _) = store.list(Coll::Meta, &GHObject::min(), usize::MAX).ok()?;
-    let epoch_of = |oid: &GHObject| oid.hobj.oid.to_string_lossy().strip_prefix("osdmap.")?.parse().ok();
-    let epochs: BTreeSet<Epoch> = objects.iter().filter_map(epoch_of).collect();
+    let epochs: BTreeSet<Epoch> = objects.iter().filter_map(|oid| epoch_of(oid, "osdmap.")).collect();
     let newest_map = *epochs.last()?;
     // An import may have left single maps that are older.
     let oldest_map = (1..=newest_map).rev().take_while(|epoch| epochs.contains(epoch)).last()?;
@@ -127,8 +132,12 @@ impl Maps {
         Self::load(store).or_else(|e| Self::with_superblock(store, rebuild_superblock(store, uuid).ok_or(e)?).map(Some))
     }
 
+    fn new(superblock: OsdSuperblock) -> Self {
+        Self { superblock, current: Arc::default(), cache: BTreeMap::new(), recent: BTreeMap::new(), unsearched: None }
+    }
+
     fn with_superblock(store: &dyn ObjectRead, superblock: OsdSuperblock) -> Result<Self, MapError> {
-        let mut maps = Self { superblock, current: Arc::default(), cache: BTreeMap::new(), recent: BTreeMap::new() };
+        let mut maps = Self { unsearched: Some(GHObject::min()), ..Self::new(superblock) };
         if maps.superblock.current_epoch > 0 {
             maps.current = maps.get(store, maps.superblock.current_epoch)?;
         }
@@ -138,7 +147,7 @@ impl Maps {
     /// Initializes an empty store.
     pub fn mkfs(whoami: OsdId, cluster_fsid: Uuid, osd_fsid: Uuid) -> (Self, Transaction) {
         let superblock = OsdSuperblock { cluster_fsid, whoami, osd_fsid, weight: 1.0, ..OsdSuperblock::default() };
-        let maps = Self { superblock, current: Arc::default(), cache: BTreeMap::new(), recent: BTreeMap::new() };
+        let maps = Self::new(superblock);
         let mut txn = Transaction::new();
         txn.push(TxOp::MkColl { coll: Coll::Meta, bits: 0 });
         maps.write_superblock(&mut txn);
@@ -252,6 +261,7 @@ impl Maps {
         }
         if self.superblock.oldest_map == 0 || next > ours + 1 {
             self.superblock.oldest_map = next;
+            self.unsearched = Some(GHObject::min());
         }
         self.superblock.newest_map = last;
         self.superblock.current_epoch = last;
@@ -283,6 +293,21 @@ impl Maps {
         self.superblock.oldest_map = end;
         self.write_superblock(&mut txn);
         Some(txn)
+    }
+
+    /// Deletes some of the maps that a gap or an import has left before the oldest one, once no PG `needs` them.
+    pub fn trim_stragglers(&mut self, store: &dyn ObjectRead, needs: Epoch) -> Option<Transaction> {
+        const LISTED_PER_CALL: usize = 100;
+        let oldest = self.superblock.oldest_map;
+        let from = self.unsearched.take_if(|_| needs >= oldest)?;
+        let objects;
+        (objects, self.unsearched) = store.list(Coll::Meta, &from, LISTED_PER_CALL).ok()?;
+        let is_old = |oid: &GHObject| {
+            ["osdmap.", "inc_osdmap."].iter().any(|prefix| epoch_of(oid, prefix).is_some_and(|epoch| epoch < oldest))
+        };
+        let ops: Vec<_> =
+            objects.into_iter().filter(is_old).map(|oid| TxOp::Remove { coll: Coll::Meta, oid }).collect();
+        (!ops.is_empty()).then_some(Transaction { ops })
     }
 
     /// The message for a peer that has epoch `since`: the incrementals that it lacks, or the newest full map if they
@@ -428,13 +453,29 @@ mod tests {
         assert!(far.maps.keys().eq([&4]) && far.incremental_maps.is_empty());
     }
 
+    fn map(epoch: Epoch) -> Bytes {
+        let mut map = OsdMap::default();
+        map.epoch = epoch;
+        map.encode_canonical()
+    }
+
+    #[test]
+    fn maps_from_before_a_gap_are_deleted_when_no_pg_needs_them() {
+        let ((mut maps, txn), mut store) = (Maps::mkfs(0, Uuid::default(), Uuid::default()), MemStore::new());
+        store.apply(&txn).unwrap();
+        for epoch in (1..150).chain([900]) {
+            store.apply(&maps.add(&message([(epoch, map(epoch))]), true).unwrap().txn).unwrap();
+        }
+        assert!(maps.trim_stragglers(&store, 149).is_none());
+        while let Some(txn) = maps.trim_stragglers(&store, 900) {
+            store.apply(&txn).unwrap();
+        }
+        let left = store.list(Coll::Meta, &GHObject::min(), 9).unwrap().0;
+        assert_eq!(BTreeSet::from_iter(left), [superblock_object(), full_object(900)].into());
+    }
+
     #[test]
     fn epochs_are_skipped_only_if_permitted() {
-        let map = |epoch| {
-            let mut map = OsdMap::default();
-            map.epoch = epoch;
-            map.encode_canonical()
-        };
         let mut maps = Maps::mkfs(0, Uuid::default(), Uuid::default()).0;
         assert_eq!(maps.add(&message([(3, map(3))]), true).unwrap().maps.len(), 1);
         let later = message([(60, map(60)), (61, map(61))]);

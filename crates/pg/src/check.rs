@@ -9,6 +9,7 @@ use node::Level;
 
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
+use crate::persist;
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::reads::Reads;
@@ -47,6 +48,8 @@ impl Pg {
         env.scrubs.forget(id);
         env.space.forget(id);
         self.pg.txn = os::Transaction::new();
+        // That may have stored a later epoch. The OSD must keep the map from which the PG starts again.
+        self.pg.persisted_epoch = persist::read_epoch(id, env.store).unwrap_or(0);
         self.pg.then.clear();
         self.pg.waiting = Default::default();
         self.pg.reads = Reads::default();
