@@ -91,6 +91,11 @@ impl SnapTrim {
         &self.queue
     }
 
+    /// A scrub has found clones of snapshots that have left the map's queue, as in a copy that was away while they were trimmed.
+    pub fn queue_again(&mut self, snaps: &IntervalSet) {
+        self.queue.union_of(snaps);
+    }
+
     /// Bits of [`pg_state`].
     pub fn flags(&self) -> u64 {
         let state = match &self.state {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use node::Level;
 use sorted::SortedMap;
-use types::{HObject, ObjectStatSum, OsdId, PgId, ScrubMap, ScrubObject};
+use types::{HObject, IntervalSet, ObjectStatSum, OsdId, PgId, ScrubMap, ScrubObject};
 
 use super::Kind;
 use super::bad_objects::BadObjects;
@@ -41,6 +41,8 @@ pub(super) struct Findings {
     pub corrected_snapsets: usize,
     /// Another repair can correct more snapsets when this one has repaired the clones.
     pub repair_again: bool,
+    /// Snapshots that count as trimmed, but still have clones.
+    pub untrimmed: IntervalSet,
     /// The statistics of the scrubbed objects.
     pub sum: ObjectStatSum,
     pub omap: OmapStats,
@@ -69,6 +71,9 @@ impl Findings {
         self.shallow += families.errors;
         self.bad_snapsets.append(&mut families.bad);
         self.sum += &families.sum;
+        for snap in families.snaps.into_iter().filter(|snap| pg.recently_purged.contains(*snap)) {
+            self.untrimmed.insert_one(snap);
+        }
         messages.append(&mut families.messages);
         families.reports.iter().for_each(|report| results.add_snapset(report, &mut env.scrubs.finding_bytes));
         for note in families.notes {

@@ -66,6 +66,7 @@ impl Primary {
         }
         self.schedule_scrub(pg, env);
         self.share_info(pg, env);
+        self.trim.queue_again(&found.untrimmed);
         self.retry_snap_trim(pg, env);
         pg.stat_changed(env);
     }

@@ -26,6 +26,8 @@ pub(crate) struct Families {
     pub notes: Vec<String>,
     /// Snapsets that can be corrected from the clones.
     pub corrected: Vec<CorrectedSnapset>,
+    /// The snapshots of all clones.
+    pub snaps: BTreeSet<SnapId>,
     /// The statistics of the checked objects.
     pub sum: ObjectStatSum,
 }
@@ -138,6 +140,7 @@ impl Family<'_> {
             }
         }
         if let Some(ss) = &snapset {
+            self.out.snaps.extend(ss.clone_snaps.values().flatten());
             self.find_missing_clones(ss, &present, &mut report);
             let errors = self.out.errors - errors_before;
             if let Some(snapset) = corrected.filter(|_| report.errors == 0) {
