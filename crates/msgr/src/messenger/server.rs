@@ -206,6 +206,9 @@ impl Messenger {
         } else if session.server_cookie == 0 {
             // This side was the client and never received the reply. Start over, but keep the queued messages.
             Some(Control::SessionReset(false))
+        } else if session.server_cookie != reconnect.server_cookie && session.in_seq.max(reconnect.msg_seq) > 0 {
+            // A late handshake has opened another session under the same client cookie. Its numbers are not ours.
+            Some(Control::SessionReset(policy.resetcheck))
         } else if session.peer_global_seq > reconnect.global_seq {
             Some(Control::SessionRetryGlobal(session.peer_global_seq))
         } else if session.connect_seq > reconnect.connect_seq {
@@ -222,6 +225,8 @@ impl Messenger {
             self.reply(link, &refusal);
             return Ok(());
         }
+        // They also differ if two handshakes have crossed, and each side has accepted the other's.
+        session.server_cookie = reconnect.server_cookie;
         session.connect_seq = reconnect.connect_seq;
         session.peer_global_seq = reconnect.global_seq;
         session.acknowledged(reconnect.msg_seq);

@@ -155,6 +155,19 @@ impl Pair {
         self.pipes.iter_mut().for_each(|pipe| pipe.stuck = true);
     }
 
+    pub fn unblock(&mut self) {
+        self.pipes.iter_mut().for_each(|pipe| pipe.stuck = false);
+    }
+
+    /// A side gives up its sockets; what it has written still arrives.
+    pub fn abandon(&mut self, side: usize) {
+        for pipe in self.pipes.iter_mut().filter(|pipe| !pipe.closed[side]) {
+            pipe.closed[side] = true;
+            pipe.flying[side].clear();
+            self.sides[side].link_lost(self.now, pipe.links[side], LinkError::Closed);
+        }
+    }
+
     pub fn next_random(&mut self, below: usize) -> usize {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;

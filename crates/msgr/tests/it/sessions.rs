@@ -150,6 +150,28 @@ fn races_and_cuts_together_lose_and_repeat_nothing() {
 }
 
 #[test]
+fn a_handshake_that_arrives_after_its_session_was_closed_loses_no_message_unnoticed() {
+    for steps in 0..40 {
+        let mut p = Pair::new(lossless);
+        p.chunk = 40;
+        p.send(0, 1);
+        (0..steps).for_each(|_| _ = p.step());
+        p.block();
+        p.abandon(0);
+        p.run(Duration::from_secs(1));
+        let conn = p.send(1, 1);
+        p.run(Duration::from_secs(1));
+        p.sides[1].close(conn);
+        p.run(Duration::from_millis(100));
+        p.unblock();
+        p.run(Duration::from_millis(100));
+        p.send(1, 2);
+        p.settle();
+        assert!(p.seen[0].tids.contains(&2) || !p.seen[1].remote_resets.is_empty(), "after {steps} steps");
+    }
+}
+
+#[test]
 fn a_peer_that_restarted_is_noticed_and_what_was_queued_for_it_is_dropped() {
     let mut p = Pair::new(lossless);
     let conn = p.send(0, 1);
