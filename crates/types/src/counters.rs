@@ -90,7 +90,8 @@ pub fn values(tree: &Dump) -> impl Iterator<Item = (String, &'static CounterDef,
         let path = format!("{logger}.{name}");
         let def = find(&path)?;
         let number = |value: &Dump| match value {
-            Dump::Float(secs) => (secs.max(0.0) * 1e9) as u64,
+            // A busy OSD's sum of latencies can exceed 64 bits within a year. It wraps, which looks like a reset.
+            Dump::Float(secs) => (secs.max(0.0) * 1e9) as u128 as u64,
             Dump::Int(n) => u64::try_from(*n).unwrap_or(0),
             Dump::UInt(n) => *n,
             _ => 0,
@@ -130,6 +131,15 @@ mod tests {
     fn tree() -> Dump {
         let latency = Dump::obj().with("avgcount", 3u8).with("sum", 0.5).with("avgtime", 0.17);
         Dump::obj().with("osd", Dump::obj().with("op", 7u8).with("op_latency", latency).with("unknown", 1u8))
+    }
+
+    #[test]
+    fn a_sum_of_centuries_still_grows() {
+        let sum = |secs: f64| {
+            let latency = Dump::obj().with("avgcount", 3u8).with("sum", secs);
+            values(&Dump::obj().with("osd", Dump::obj().with("op_latency", latency))).next().unwrap().2.sum
+        };
+        assert!(sum(2e10 + 1.0) > sum(2e10));
     }
 
     #[test]

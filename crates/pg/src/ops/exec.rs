@@ -201,6 +201,7 @@ impl<'a, 'e> Exec<'a, 'e> {
             }
             self.check_attrs_bytes()?;
             self.check_cloned_omap()?;
+            self.check_removed_omap()?;
             self.check_clone_name()?;
         }
         Ok(result)

@@ -90,17 +90,36 @@ impl Exec<'_, '_> {
         if !self.before.oi.is_omap() || !self.needs_clone() {
             return Ok(());
         }
+        self.add_omap_rows(0, (None, None), |key, value| key.len() + value.len()).map(drop)
+    }
+
+    /// The same for the keys of the ranges that are removed.
+    pub fn check_removed_omap(&self) -> Step {
+        let mut ranges = self.txn.ops.iter().filter_map(|op| match op {
+            TxOp::OmapRmRange { first, last, .. } => Some((Some(first.clone()), Some(last))),
+            _ => None,
+        });
+        ranges.try_fold(0, |bytes, range| self.add_omap_rows(bytes, range, |key, _| key.len())).map(drop)
+    }
+
+    /// Adds the rows between two keys to the size of a record. EFBIG once that is too large.
+    fn add_omap_rows(
+        &self,
+        mut bytes: u64,
+        (mut after, before): (Option<ByteStr>, Option<&ByteStr>),
+        row_bytes: fn(&ByteStr, &Bytes) -> usize,
+    ) -> Step<u64> {
         const PAGE: usize = 64;
-        let (mut after, mut bytes) = (None::<ByteStr>, 0);
         loop {
-            let page = self.env.store.omap_range(self.coll(), &self.goid, after.as_ref().map(ByteStr::as_bytes), PAGE);
+            let [from, to] = [after.as_ref(), before].map(|key| key.map(ByteStr::as_bytes));
+            let page = self.env.store.omap_between(self.coll(), &self.goid, from, to, PAGE);
             let (rows, has_more) = page.map_err(|e| self.damaged(e))?;
-            bytes += rows.iter().map(|(key, value)| ROW_BYTES + (key.len() + value.len()) as u64).sum::<u64>();
+            bytes += rows.iter().map(|(key, value)| ROW_BYTES + row_bytes(key, value) as u64).sum::<u64>();
             if bytes > CLONED_OMAP_FACTOR * self.env.cfg.request_bytes_max {
                 return Err(EFBIG.into());
             }
             if !has_more {
-                return Ok(());
+                return Ok(bytes);
             }
             after = rows.last().map(|(key, _)| key.clone());
         }

@@ -82,7 +82,8 @@ fn play(seed: u64, mut disk: SimDisk) {
     let empty = store.statfs().allocated;
     for step in 1..120 {
         if rng.below(4) == 0 {
-            let pools = [(1, compression(rng.next()))].into_iter().filter(|_| seed % 3 > 0 && rng.below(3) > 0);
+            let pools =
+                [(1, compression(rng.next()))].into_iter().filter(|_| !seed.is_multiple_of(3) && rng.below(3) > 0);
             store.set_compression(pools.collect());
         }
         let ops = (0..1 + rng.below(6)).flat_map(|_| change(&mut rng)).collect();

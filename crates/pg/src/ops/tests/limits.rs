@@ -136,6 +136,19 @@ fn an_omap_that_is_too_large_to_be_copied_takes_no_write_that_needs_a_clone() {
 }
 
 #[test]
+fn one_request_removes_only_as_many_keys_as_fit_into_a_record_of_the_store() {
+    let mut r = Rig::new();
+    r.cfg.request_bytes_max = 4096;
+    for n in 0..200 {
+        assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&format!("{n:03}{:97}", ""), "")]))]), 0);
+    }
+    let range = |first: &str, last: &str| encoded(op::OMAPRMKEYRANGE, &(first.to_owned(), last.to_owned()));
+    let requests =
+        [vec![range("0", "2")], vec![range("0", "099"), range("1", "2")], vec![range("0", "1")], vec![range("0", "2")]];
+    assert_eq!(requests.map(|ops| r.run("o", ops)), [-EFBIG, -EFBIG, 0, 0]);
+}
+
+#[test]
 fn the_log_keeps_only_so_many_results_of_a_request() {
     let mut r = Rig::new();
     r.msg.flags = osd_flag::RETURNVEC;
