@@ -75,6 +75,7 @@ impl Primary {
         // Another member may lack the object for another reason.
         if self.replicas_lacking(pg, soid).is_empty() {
             self.missing_loc.recovered(soid);
+            self.backfill_object_done(pg, env, soid);
         } else if copies.bad.contains(&pg.whoami) {
             self.missing_loc.add_location(soid, pg.whoami);
         }

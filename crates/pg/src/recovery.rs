@@ -119,10 +119,10 @@ impl Recovery {
         self.objects.len()
     }
 
-    /// Stops what is being done for an object.
-    pub fn stop(&mut self, soid: &HObject) {
+    /// Stops what is being done for an object. OSDs that `count` may still confirm a push.
+    pub fn stop(&mut self, soid: &HObject, counts: impl Fn(OsdId) -> bool) {
         if let Some(Work::Push(mut to)) = self.objects.remove(soid) {
-            to.retain(|_, transfer| transfer.progress.is_complete());
+            to.retain(|osd, transfer| transfer.progress.is_complete() && counts(*osd));
             self.unconfirmed.insert(soid.clone(), to);
         }
     }
@@ -203,6 +203,11 @@ impl Recovery {
             Some(Work::Push(to)) => to.get_mut(&osd),
             _ => None,
         }
+    }
+
+    /// The objects whose stopped pushes an OSD has not confirmed.
+    pub fn unconfirmed_by(&self, osd: OsdId) -> Vec<HObject> {
+        self.unconfirmed.iter().filter(|(_, to)| to.contains_key(&osd)).map(|(soid, _)| soid.clone()).collect()
     }
 
     /// The version that an OSD has, if this reply is for the last piece of a push that was stopped.

@@ -59,7 +59,8 @@ impl Primary {
 
     /// Stops the transfer of an object. Pieces that are still being read must not get into the next one.
     pub(crate) fn stop_transfer(&mut self, pg: &mut PgCopy, soid: &HObject) {
-        self.recovery.stop(soid);
+        // The version of a copy that is being repaired says nothing.
+        self.recovery.stop(soid, |osd| !self.scrub.repairs.replaces_copy_of(soid, osd));
         pg.pieces.forget(|p| p.transfer.info.soid == *soid);
         pg.drop_temp_object(soid);
     }
@@ -204,6 +205,13 @@ impl Primary {
                 pg.send_deletes(env, osd, vec![(soid.clone(), item.need)]);
             }
         }
+        // No confirmation will come for these, but a pull shows whether they have arrived.
+        for soid in self.recovery.unconfirmed_by(osd) {
+            if pg.missing.contains(&soid) {
+                self.missing_loc.add_location(&soid, osd);
+                self.resume(pg, env);
+            }
+        }
         // Pieces that are being read belong to the old transfer.
         let again = self.recovery.restart_pushes(osd);
         pg.pieces.forget(|p| p.to == osd && again.iter().any(|t| t.info.soid == p.transfer.info.soid));
@@ -236,16 +244,18 @@ impl Replica {
             let is_first_or_last = push.before_progress.first || push.after_progress.is_complete();
             let has_the_rest = |info| pg.has_old_copies(env, info) && pg.has_shared_blocks(env, info);
             let (soid, version) = (push.soid.clone(), push.recovery_info.version);
+            // Our confirmation was lost. The primary may be unable to read what it has left out.
+            let is_repeated = !m.is_repair
+                && !push.recovery_info.clone_subset.is_empty()
+                && !pg.missing.contains(&soid)
+                && pg.stored_version(env.store, &soid).is_ok_and(|stored| stored == Some(version));
+            if is_repeated {
+                replies.push(PushReplyOp { soid });
+                continue;
+            }
             if is_first_or_last && !has_the_rest(&push.recovery_info) {
-                // Our log may be shorter than the primary's, a clone may have been salvaged, or this push may be a repeated one.
-                let is_repeated = !m.is_repair
-                    && !pg.missing.contains(&soid)
-                    && pg.stored_version(env.store, &soid).is_ok_and(|stored| stored == Some(version));
-                // The primary may be unable to read the rest.
-                match is_repeated && push.before_progress.first && push.after_progress.is_complete() {
-                    true => replies.push(PushReplyOp { soid }),
-                    false => pg.refuse_object(env, from, soid),
-                }
+                // Our log may be shorter than the primary's, or a clone may have been salvaged.
+                pg.refuse_object(env, from, soid);
                 continue;
             }
             let is_later = |write: EVersion| match m.is_repair {
