@@ -200,8 +200,7 @@ impl<'a, 'e> Exec<'a, 'e> {
                 compact(&mut self.txn.ops, self.env.coll(), &self.goid);
             }
             self.check_attrs_bytes()?;
-            self.check_cloned_omap()?;
-            self.check_removed_omap()?;
+            self.check_record_bytes()?;
             self.check_clone_name()?;
         }
         Ok(result)

@@ -8,14 +8,15 @@ use bytes::Bytes;
 use denc::ByteStr;
 use os::{ReadError, TxOp};
 use sorted::SortedMap;
-use types::SnapId;
 use types::errno::{EFBIG, EMSGSIZE};
+use types::{GHObject, SnapId};
 
 use super::Blocked;
 use super::exec::{Exec, Step, Stop};
 use super::snapset_splices::snapset_bytes;
 use crate::env::PgConfig;
 use crate::object::SS_ATTR;
+use crate::snap_map::BYTES_PER_SNAP;
 
 /// What the ops of a request may read and write in all. A message has at most 512 MiB of data.
 pub const REQUEST_BYTES_MAX: u64 = 480 << 20;
@@ -44,6 +45,8 @@ pub(super) const RETURN_BYTES: usize = 8;
 const OP_BYTES: u64 = 512;
 /// An omap that is copied for a snapshot may be this many times as large as a request. A record has less than 4 GiB.
 const CLONED_OMAP_FACTOR: u64 = 4;
+/// The same for all that a write puts into one record. That has at most 4 GiB, with the attributes of up to three objects.
+const RECORD_FACTOR: u64 = 7;
 /// What an entry of an omap takes in that record besides its key and value, roughly.
 const ROW_BYTES: u64 = 32;
 
@@ -61,6 +64,10 @@ pub(crate) fn written_bytes(op: &TxOp) -> u64 {
         _ => 0,
     };
     OP_BYTES + stored
+}
+
+fn damaged(oid: &GHObject, error: &ReadError) -> Stop {
+    Stop::Blocked(Blocked::Damaged { soid: oid.hobj.clone(), why: error.to_string() })
 }
 
 impl PgConfig {
@@ -85,35 +92,50 @@ impl Exec<'_, '_> {
         if entries.iter().all(fits) { Ok(()) } else { Err(EFBIG.into()) }
     }
 
-    /// Checks that the store can copy the omap for a snapshot, which it does in a single record of its log.
-    pub fn check_cloned_omap(&self) -> Step {
-        if !self.before.oi.is_omap() || !self.needs_clone() {
-            return Ok(());
+    /// Checks that the write fits into a single record of the store's log. That also has the index of a new clone, the omaps
+    /// that are copied for a snapshot or a rollback, and the keys of the ranges that are removed.
+    pub fn check_record_bytes(&self) -> Step {
+        let (max, whole) = (self.env.cfg.request_bytes_max, (None, None));
+        let at_most = |bytes, max| if bytes <= max { Ok(bytes) } else { Err(Stop::from(EFBIG)) };
+        let mut bytes = self.data_bytes;
+        if self.needs_clone() {
+            // Each row has the names in its value, and escaped in its key.
+            let names = [&self.soid().oid, &self.soid().key, &self.soid().nspace].map(|name| name.len());
+            let row = BYTES_PER_SNAP + 3 * names.iter().sum::<usize>();
+            bytes += at_most((self.new_snaps() * row) as u64, max)?;
+            if self.before.oi.is_omap() {
+                bytes += self.omap_bytes(&self.goid, whole, |key, value| key.len() + value.len())?;
+            }
         }
-        self.add_omap_rows(0, (None, None), |key, value| key.len() + value.len()).map(drop)
+        let mut removed = 0;
+        for op in &self.txn.ops {
+            match op {
+                TxOp::Clone { oid, .. } => {
+                    bytes += self.omap_bytes(oid, whole, |key, value| key.len() + value.len())?
+                }
+                TxOp::OmapRmRange { first, last, .. } => {
+                    let more = self.omap_bytes(&self.goid, (Some(first), Some(last)), |key, _| key.len())?;
+                    removed = at_most(removed + more, CLONED_OMAP_FACTOR * max)?;
+                }
+                _ => (),
+            }
+        }
+        at_most(bytes + removed, RECORD_FACTOR * max).map(drop)
     }
 
-    /// The same for the keys of the ranges that are removed.
-    pub fn check_removed_omap(&self) -> Step {
-        let mut ranges = self.txn.ops.iter().filter_map(|op| match op {
-            TxOp::OmapRmRange { first, last, .. } => Some((Some(first.clone()), Some(last))),
-            _ => None,
-        });
-        ranges.try_fold(0, |bytes, range| self.add_omap_rows(bytes, range, |key, _| key.len())).map(drop)
-    }
-
-    /// Adds the rows between two keys to the size of a record. EFBIG once that is too large.
-    fn add_omap_rows(
+    /// The size of the rows between two keys in a record. EFBIG once that is too large.
+    fn omap_bytes(
         &self,
-        mut bytes: u64,
-        (mut after, before): (Option<ByteStr>, Option<&ByteStr>),
+        oid: &GHObject,
+        (after, before): (Option<&ByteStr>, Option<&ByteStr>),
         row_bytes: fn(&ByteStr, &Bytes) -> usize,
     ) -> Step<u64> {
         const PAGE: usize = 64;
+        let (mut after, mut bytes) = (after.cloned(), 0);
         loop {
             let [from, to] = [after.as_ref(), before].map(|key| key.map(ByteStr::as_bytes));
-            let page = self.env.store.omap_between(self.coll(), &self.goid, from, to, PAGE);
-            let (rows, has_more) = page.map_err(|e| self.damaged(e))?;
+            let page = self.env.store.omap_between(self.coll(), oid, from, to, PAGE);
+            let (rows, has_more) = page.map_err(|e| damaged(oid, &e))?;
             bytes += rows.iter().map(|(key, value)| ROW_BYTES + row_bytes(key, value) as u64).sum::<u64>();
             if bytes > CLONED_OMAP_FACTOR * self.env.cfg.request_bytes_max {
                 return Err(EFBIG.into());
@@ -125,10 +147,14 @@ impl Exec<'_, '_> {
         }
     }
 
+    /// How many snapshots were made since the object's last write.
+    fn new_snaps(&self) -> usize {
+        self.snapc.snaps.iter().take_while(|snap| **snap > self.snapset.seq).count()
+    }
+
     /// Checks the size that attributes and omap header have after a vector that sets any, or adds a clone to a large snapset.
     pub fn check_attrs_bytes(&self) -> Step {
-        let new_snaps = self.snapc.snaps.iter().take_while(|snap| **snap > self.snapset.seq);
-        let growth = if self.needs_clone() { new_snaps.count() * size_of::<SnapId>() } else { 0 };
+        let growth = if self.needs_clone() { self.new_snaps() * size_of::<SnapId>() } else { 0 };
         let has_large_snapset = growth > 0 && !self.env.cfg.is_small_snapset(snapset_bytes(&self.snapset) + growth);
         let sets_any =
             |op: &TxOp| matches!(op, TxOp::SetAttrs { .. } | TxOp::OmapSetHeader { .. } | TxOp::Clone { .. });
@@ -149,10 +175,8 @@ impl Exec<'_, '_> {
                 TxOp::OmapClear { .. } => header = 0,
                 // A rollback.
                 TxOp::Clone { oid, .. } => {
-                    let damaged =
-                        |e: ReadError| Stop::Blocked(Blocked::Damaged { soid: oid.hobj.clone(), why: e.to_string() });
-                    attrs.extend(store.attrs(coll, oid).map_err(damaged)?.unwrap_or_default());
-                    header = store.omap_header(coll, oid).map_err(damaged)?.len();
+                    attrs.extend(store.attrs(coll, oid).map_err(|e| damaged(oid, &e))?.unwrap_or_default());
+                    header = store.omap_header(coll, oid).map_err(|e| damaged(oid, &e))?.len();
                 }
                 TxOp::Remove { .. } => {
                     attrs.retain(|name, _| name == SS_ATTR);

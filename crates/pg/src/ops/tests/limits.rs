@@ -136,6 +136,31 @@ fn an_omap_that_is_too_large_to_be_copied_takes_no_write_that_needs_a_clone() {
 }
 
 #[test]
+fn a_rollback_is_refused_if_it_would_copy_two_omaps_that_are_too_large_together() {
+    let mut r = Rig::new();
+    r.cfg.request_bytes_max = 4096;
+    for n in 0..115 {
+        assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&format!("{n:03}"), &"v".repeat(100))]))]), 0);
+    }
+    (r.msg.snap_seq, r.msg.snaps) = (3, vec![3]);
+    assert_eq!(r.run("o", vec![write(0, "x")]), 0);
+    (r.msg.snap_seq, r.msg.snaps) = (4, vec![4, 3]);
+    let rollback = OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 3 }, "");
+    assert_eq!([rollback.clone(), write(0, "y"), rollback].map(|op| r.run("o", vec![op])), [-EFBIG, 0, 0]);
+}
+
+#[test]
+fn a_clone_with_a_long_name_can_have_only_so_many_snapshots() {
+    let (mut r, name) = (Rig::new(), "o".repeat(2000));
+    r.cfg.request_bytes_max = 64 << 10;
+    let mut write_with = |snaps: u64| {
+        (r.msg.snap_seq, r.msg.snaps) = (snaps, (1..=snaps).rev().collect());
+        r.run(&name, vec![write(0, "x")])
+    };
+    assert_eq!([0, 100, 2].map(&mut write_with), [0, -EFBIG, 0]);
+}
+
+#[test]
 fn one_request_removes_only_as_many_keys_as_fit_into_a_record_of_the_store() {
     let mut r = Rig::new();
     r.cfg.request_bytes_max = 4096;
