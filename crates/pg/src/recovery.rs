@@ -119,7 +119,7 @@ impl Recovery {
         self.objects.len()
     }
 
-    /// Stops what is being done for an object. OSDs that `count` may still confirm a push.
+    /// Stops what is being done for an object. The OSDs for which `counts` holds may still confirm a push.
     pub fn stop(&mut self, soid: &HObject, counts: impl Fn(OsdId) -> bool) {
         if let Some(Work::Push(mut to)) = self.objects.remove(soid) {
             to.retain(|osd, transfer| transfer.progress.is_complete() && counts(*osd));
