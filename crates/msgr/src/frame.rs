@@ -205,8 +205,10 @@ const READ_FIRST: usize = 4 * 1024;
 pub(crate) const READ_MAX: usize = 64 * 1024;
 /// With less space than this, a read is not worth its cost.
 const READ_MIN: usize = 8 * 1024;
-/// The most space for the rest of a frame, unless as much has arrived already.
-const GROW_MAX: usize = 4 << 20;
+/// The most space for the rest of a frame, unless as much has arrived already: an object of the usual size, and headers.
+const GROW_MAX: usize = (4 << 20) + READ_MAX;
+/// Copying more than this to a larger buffer costs more than the read that it saves.
+const COPY_MAX: usize = READ_MAX / 2;
 
 impl Default for ReadSize {
     fn default() -> Self {
@@ -225,7 +227,7 @@ impl ReadSize {
         if missing > spare || spare == 0 {
             let growth = missing.min(buf.len().max(GROW_MAX));
             buf.reserve(growth.max(self.0));
-        } else if spare < READ_MIN.min(self.0 / 2) && missing < spare {
+        } else if spare < READ_MIN.min(self.0 / 2) && missing < spare && buf.len() <= COPY_MAX {
             buf.reserve(self.0);
         }
     }
