@@ -19,7 +19,6 @@ mod target;
 mod walk;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use messages::{MOSDPGBackfill, MOSDPGBackfillRemove, MOSDPGScan};
 use node::Level;
@@ -38,8 +37,6 @@ use walk::{Next, Progress};
 
 /// A target removes the objects of a message in one step, and its clients wait meanwhile.
 const REMOVALS_MAX: usize = 8;
-/// How long writes to a free object wait for the backfill's next turn, which may come after pauses or other PGs' recovery.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl Primary {
     pub(crate) fn is_backfilling(&self) -> bool {
@@ -374,13 +371,14 @@ impl Primary {
     /// The object that is to be pushed next may have become free.
     pub(crate) fn kick_backfill(&mut self, pg: &mut PgCopy, env: &mut Env) {
         if self.backfill.take_free() {
-            self.backfill.give_way_at.get_or_insert(env.now.mono + TURN_WAIT_MAX);
+            self.backfill.await_turn(env.now.mono);
             self.queue_recovery(pg, env);
         }
     }
 
     pub(crate) fn give_way_if_due(&mut self, pg: &mut PgCopy, env: &Env) {
         if self.backfill.give_way_at.is_some_and(|at| at <= env.now.mono) {
+            self.backfill.missed_turns += 1;
             self.give_way(pg);
         }
     }

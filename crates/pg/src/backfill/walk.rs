@@ -143,6 +143,8 @@ pub(crate) struct Backfill {
     awaited_is_free: bool,
     /// Its writes go on at this time if backfill has not had its turn by then.
     pub give_way_at: Option<Duration>,
+    /// How often that has happened since the last object was sent.
+    pub(super) missed_turns: u32,
 }
 
 impl Backfill {
@@ -273,7 +275,7 @@ impl Backfill {
 
     /// An object goes to the targets; from now on they follow what is written to it.
     pub(super) fn send(&mut self, soid: &HObject) {
-        self.awaited = None;
+        (self.awaited, self.missed_turns) = (None, 0);
         self.in_flight.insert(soid.clone());
         self.locking.insert(soid.clone());
         self.last_started = soid.clone();
@@ -421,6 +423,13 @@ impl Backfill {
     /// Whether the object that is next has become free.
     pub(super) fn take_free(&mut self) -> bool {
         std::mem::take(&mut self.awaited_is_free)
+    }
+
+    /// Limits how long its writes wait for the next turn, which may come after pauses or other PGs' recovery. The limit
+    /// doubles with each missed turn, or an object that is written all the time would never be sent.
+    pub(super) fn await_turn(&mut self, now: Duration) {
+        const FIRST_LIMIT: Duration = Duration::from_millis(50);
+        self.give_way_at.get_or_insert(now + FIRST_LIMIT * 2_u32.saturating_pow(self.missed_turns));
     }
 
     /// Writes need not wait any more; gives the object for which some may.

@@ -94,34 +94,58 @@ fn copies_are_alike_after_a_backfill_during_which_objects_came_and_went() {
     each_seed(play);
 }
 
-#[test]
-fn a_write_does_not_wait_long_for_the_next_turn_of_a_backfill() {
+fn write(c: &mut Cluster) -> u64 {
+    let tid = c.send_op(0, "a", append("x"));
+    c.settle();
+    tid
+}
+
+/// A backfill of one object that has the target's list, and gets no turn by itself.
+fn backfill_without_turns() -> Cluster {
     let mut c = Cluster::new(3, 3, 2);
     shorten_logs(&mut c);
     c.settle();
     c.kill(2);
     c.mark_dead(&[2]);
-    let write = |c: &mut Cluster| {
-        let tid = c.send_op(0, "a", append("x"));
-        c.settle();
-        tid
-    };
     c.settle();
     (0..8).for_each(|_| _ = write(&mut c));
     c.recovery_slots = 0;
     c.start(&[2]);
     c.settle();
+    c.with_pg(0, |pg, env| assert_eq!(pg.recover(env, 1), 0));
+    c.settle();
+    c
+}
+
+/// Gives the backfill a turn while a write is in progress, unless that waits. Returns whether it sent the object.
+fn turn_beside_a_write(c: &mut Cluster) -> bool {
     c.hold.insert(("MOSDRepOp".to_owned(), 1));
-    write(&mut c);
-    // The first turn gets the target's list, and the second finds the object in use.
-    for _ in 0..2 {
-        c.with_pg(0, |pg, env| assert_eq!(pg.recover(env, 1), 0));
-        c.settle();
-    }
+    write(c);
+    let mut started = 0;
+    c.with_pg(0, |pg, env| started = pg.recover(env, 1));
     c.unhold();
+    c.settle();
+    started > 0
+}
+
+#[test]
+fn a_write_does_not_wait_long_for_the_next_turn_of_a_backfill() {
+    let mut c = backfill_without_turns();
+    assert!(!turn_beside_a_write(&mut c));
     let tid = write(&mut c);
     assert_eq!(c.take_reply(tid), None);
     c.tick(Duration::from_millis(100));
     c.settle();
     assert!(c.take_reply(tid).unwrap().starts_with("ok"));
+}
+
+#[test]
+fn a_backfill_with_rare_turns_gets_an_object_that_is_written_all_the_time() {
+    let mut c = backfill_without_turns();
+    let is_sent = (0..8).any(|_| {
+        c.tick(Duration::from_secs(1));
+        c.settle();
+        turn_beside_a_write(&mut c)
+    });
+    assert!(is_sent);
 }
