@@ -123,7 +123,7 @@ fn room(space: &os::Statfs) -> u64 {
     /// Like the default of `osd_failsafe_full_ratio`.
     const KEPT_PERCENT: u64 = 3;
     // As for the OSD, what other files take on a shared file system does not count.
-    let total = space.total.min(space.allocated + space.internal_metadata + space.available);
+    let total = space.total.min(space.allocated + space.internal_metadata + space.omap_allocated + space.available);
     space.available.saturating_sub((total / 100 * KEPT_PERCENT).max(types::osd_stat::failsafe_bytes(total)))
 }
 
@@ -171,5 +171,7 @@ mod tests {
         };
         assert_eq!(mib(300_000, 2_000, 8_000), 7_700);
         assert_eq!(mib(1_000, 910, 90), 0);
+        let omaps = os::Statfs { total: 100 << 30, omap_allocated: 90 << 30, available: 10 << 30, ..<_>::default() };
+        assert_eq!(room(&omaps) >> 20, 7 << 10);
     }
 }
