@@ -121,7 +121,8 @@ fn put_padded(out: &mut Vec<u8>, parts: &[&[u8]]) {
 pub struct Head {
     /// As in crc mode: it tells the lengths of the segments, which the caller checks against its limits.
     pub preamble: [u8; PREAMBLE_LEN],
-    inline: [u8; INLINE_LEN],
+    /// The start of segment 0.
+    pub inline: [u8; INLINE_LEN],
 }
 
 /// Decrypts what we receive: [`Opener::open_head`], then [`Opener::open_rest`], frame after frame.
@@ -145,6 +146,12 @@ impl Opener {
         let part = |len: usize| if len > 0 { len + TAG_LEN } else { 0 };
         let (rest, others) = part_lens(segments);
         part(rest) + part(others)
+    }
+
+    /// Where the segment after these begins in what follows the head.
+    pub fn offset_after(segments: &[u32]) -> usize {
+        let (first, others) = segments.split_at(segments.len().min(1));
+        Self::rest_len(first) + others.iter().map(|len| padded(*len as usize)).sum::<usize>()
     }
 
     /// Opens what follows the head; its length is [`Self::rest_len`]. `None` if the sender has given the frame up.

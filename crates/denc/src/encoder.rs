@@ -124,8 +124,18 @@ impl Encoder {
         self.u32(u32::try_from(v.len()).expect("no single field reaches 4 GiB"));
         // Many are empty, and copying nothing would still be a call.
         if !v.is_empty() {
+            if v.len() > self.buf.capacity() - self.buf.len() {
+                self.grow_for(v.len());
+            }
             self.buf.extend_from_slice(v);
         }
+    }
+
+    /// Leaves space for the fields after a large one. Otherwise the next of them would have all of it copied to a buffer of
+    /// twice the size.
+    #[cold]
+    fn grow_for(&mut self, bytes: usize) {
+        self.buf.reserve(bytes + bytes / 32);
     }
 
     pub fn string(&mut self, v: &str) {
@@ -171,5 +181,18 @@ impl Encoder {
     #[inline]
     pub fn fill_u32(&mut self, at: usize, v: u32) {
         self.buf[at..at + 4].copy_from_slice(&v.to_le_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fields_after_large_data_do_not_double_the_buffer() {
+        let mut e = Encoder::new(0);
+        e.blob(&vec![7; 1 << 20]);
+        (0..1000).for_each(|n| e.u64(n));
+        assert!(e.buf.capacity() < e.len() / 10 * 11, "{}", e.buf.capacity());
     }
 }

@@ -19,6 +19,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use types::{MessageFrame, crc32c};
 
 use crate::error::ProtocolError;
+use crate::recv_buffer::{DataPlace, READ_MAX, ReadSize, split_frame};
 use crate::tx::TxQueue;
 
 macro_rules! tags {
@@ -196,68 +197,6 @@ pub struct FrameReader {
     record: Option<Vec<u8>>,
 }
 
-/// How much a connection reads at once. It begins with little, because most connections of an OSD carry only heartbeats, and
-/// there are several to each peer; whoever sends more gets more.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ReadSize(usize);
-
-const READ_FIRST: usize = 4 * 1024;
-pub(crate) const READ_MAX: usize = 64 * 1024;
-/// With less space than this, a read is not worth its cost.
-const READ_MIN: usize = 8 * 1024;
-/// The most space for the rest of a frame, unless as much has arrived already: an object of the usual size, and headers.
-const GROW_MAX: usize = (4 << 20) + READ_MAX;
-/// Copying more than this to a larger buffer costs more than the read that it saves.
-const COPY_MAX: usize = READ_MAX / 2;
-
-impl Default for ReadSize {
-    fn default() -> Self {
-        Self(READ_FIRST)
-    }
-}
-
-impl ReadSize {
-    /// Makes space for the next read, if `missing` more bytes are known to come.
-    pub fn make_room(&mut self, buf: &mut BytesMut, missing: usize) {
-        let spare = buf.capacity() - buf.len();
-        if spare == 0 && !buf.is_empty() {
-            // The last read has filled it, so there may be more.
-            self.0 = (2 * self.0).min(READ_MAX);
-        }
-        if missing > spare || spare == 0 {
-            let growth = missing.min(buf.len().max(GROW_MAX));
-            buf.reserve(growth.max(self.0));
-        } else if spare < READ_MIN.min(self.0 / 2) && missing < spare && buf.len() <= COPY_MAX {
-            buf.reserve(self.0);
-        }
-    }
-}
-
-/// Takes the first `n` bytes. A large frame takes its memory with it, which an idle connection would otherwise keep.
-pub(crate) fn split_frame(buf: &mut BytesMut, n: usize) -> BytesMut {
-    let frame = buf.split_to(n);
-    if n > READ_MAX && buf.len() <= READ_MAX {
-        *buf = BytesMut::from(&buf[..]);
-    }
-    frame
-}
-
-/// From this size on, the data of a message is received at the alignment that the sender asks for. A store can then write
-/// it with direct I/O without copying it.
-const ALIGNED_MIN: usize = 64 * 1024;
-const PAGE: usize = 4096;
-
-/// A buffer that begins with `received` and has space for `missing` more bytes, in which the byte at `data_at` is at `place`
-/// in its page.
-fn aligned_buffer(received: &[u8], missing: usize, data_at: usize, place: usize) -> BytesMut {
-    let mut buf = BytesMut::with_capacity(PAGE + received.len() + missing);
-    let skip = (place % PAGE + PAGE - (buf.as_ptr() as usize + data_at) % PAGE) % PAGE;
-    buf.resize(skip, 0);
-    buf.advance(skip);
-    buf.extend_from_slice(received);
-    buf
-}
-
 impl FrameReader {
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -286,27 +225,25 @@ impl FrameReader {
 
     /// The buffer, with space after its content for the driver to read into.
     pub fn recv_buf(&mut self) -> &mut BytesMut {
-        let missing = self.missing();
-        let must_grow = missing > self.buf.capacity() - self.buf.len();
-        match self.large_data().filter(|_| must_grow && missing <= GROW_MAX) {
-            Some((data_at, place)) => self.buf = aligned_buffer(&self.buf, missing, data_at, place),
-            // An unauthenticated peer must not make us allocate much just by announcing a length.
-            None if self.record.is_some() => self.read_size.make_room(&mut self.buf, missing.min(READ_MAX)),
-            None => self.read_size.make_room(&mut self.buf, missing),
-        }
+        let (missing, data) = (self.missing(), self.data_place());
+        // An unauthenticated peer must not make us allocate much just by announcing a length. Its limits allow no data.
+        let most = if self.record.is_some() && data.is_none() { READ_MAX } else { usize::MAX };
+        self.read_size.make_room(&mut self.buf, missing.min(most), data);
         &mut self.buf
     }
 
-    /// Where the data begins in the frame that is being received, and where in a page it should lie. `None` unless it is
-    /// large and arrives as it was sent.
-    fn large_data(&self) -> Option<(usize, usize)> {
-        let Preamble { tag, len, .. } =
-            self.preamble.filter(|_| self.opener.is_none() && self.codec == Codec::CrcRev1)?;
-        if tag != Tag::Message || len[SEGMENTS - 1] < ALIGNED_MIN as u32 {
-            return None;
-        }
-        let data_at = 4 + len[..SEGMENTS - 1].iter().map(|l| *l as usize).sum::<usize>();
-        Some((data_at, crate::message::data_offset(&self.buf).into()))
+    /// The data of the message that is being received.
+    fn data_place(&self) -> Option<DataPlace> {
+        let preamble = self.preamble.filter(|p| p.len[SEGMENTS - 1] > 0)?;
+        let (before, len) = (&preamble.len[..SEGMENTS - 1], preamble.len[SEGMENTS - 1]);
+        let (at, header) = match &self.opener {
+            Some((_, head)) => (Opener::offset_after(before), &head.as_ref()?.inline[..]),
+            None => {
+                let header_crc = if self.codec == Codec::CrcRev1 { 4 } else { 0 };
+                (header_crc + before.iter().map(|len| *len as usize).sum::<usize>(), &self.buf[..])
+            }
+        };
+        Some(DataPlace { at, len, in_page: crate::message::data_offset(header) })
     }
 
     pub fn extend(&mut self, bytes: &[u8]) {
@@ -555,6 +492,7 @@ fn put_segments(tx: &mut TxQueue, m: &MessageFrame, count: usize, crcs: &mut [u8
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::recv_buffer::GROW_MAX;
 
     /// A frame with so many bytes, as it is sent.
     fn frame_of(bytes: usize) -> Bytes {
@@ -572,6 +510,32 @@ mod tests {
         reader.extend(&frame[..3]);
         assert_eq!(reader.next_frame().unwrap().unwrap().segments[0].len(), 1 << 20);
         assert!(reader.recv_buf().capacity() <= 2 * READ_MAX && reader.peek() == &frame[..3]);
+    }
+
+    #[test]
+    fn large_data_is_aligned_in_each_mode() {
+        let key = auth::CryptoKey::generate(auth::KeyType::Aes, types::UTime::ZERO, &mut auth::Random::new([7; 32]));
+        let session = auth::Session { key, connection_secret: vec![9; 64].into() };
+        let (front, middle, data) = (vec![1; 203].into(), vec![2; 5].into(), Bytes::from(vec![3; 300_000]).into());
+        let sent = MessageFrame { data_off: 4082, front, middle, data, ..MessageFrame::default() };
+        let header = crate::message::message_header(&sent, 1, 0);
+        for codec in [Some(Codec::CrcRev0), Some(Codec::CrcRev1), None] {
+            let (mut reader, mut tx) = (FrameReader::new(Limits::default()), TxQueue::default());
+            reader.stop_recording();
+            if let Some(codec) = codec {
+                reader.set_codec(codec);
+                put_frame(&mut tx, codec, Tag::Message, &header, Some(&sent));
+            } else {
+                reader.set_opener(session.secure(auth::Side::Server).unwrap().1);
+                let mut sealer = session.secure(auth::Side::Client).unwrap().0;
+                put_sealed_frame(&mut tx, &mut sealer, Tag::Message, &header, Some(&sent));
+            }
+            let frame = tx.take_all().chunks(1448).find_map(|packet| {
+                reader.recv_buf().extend_from_slice(packet);
+                reader.next_frame().unwrap()
+            });
+            assert_eq!(frame.unwrap().segments[3].as_ptr() as usize % 4096, 4082, "{codec:?}");
+        }
     }
 
     #[test]

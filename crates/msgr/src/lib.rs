@@ -22,6 +22,7 @@ mod frame;
 mod login;
 mod message;
 mod messenger;
+mod recv_buffer;
 mod session;
 mod tx;
 pub mod v1;

@@ -171,9 +171,9 @@ fn read_u64(from: &mut impl Read) -> io::Result<u64> {
     read_array(from).map(u64::from_be_bytes)
 }
 
-/// Allocates memory as data arrives, because the client may send a wrong length.
+/// The client may send a wrong length: the caller limits it, and memory is touched only as data arrives.
 fn read_payload(from: &mut impl Read, len: u32) -> io::Result<Vec<u8>> {
-    let mut data = Vec::with_capacity(len.min(1 << 20) as usize);
+    let mut data = Vec::with_capacity(len as usize);
     from.take(len.into()).read_to_end(&mut data)?;
     if data.len() < len as usize { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(data) }
 }

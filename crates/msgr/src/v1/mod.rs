@@ -61,8 +61,9 @@ use types::{
 
 use crate::connection::ConnEvent;
 use crate::control::{ClientIdent, Control, FLAG_LOSSY, Hello, Reconnect, ServerIdent};
-use crate::frame::{Limits, READ_MAX, ReadSize, split_frame};
+use crate::frame::Limits;
 use crate::message::Received;
+use crate::recv_buffer::{DataPlace, READ_MAX, ReadSize, split_frame};
 use crate::tx::TxQueue;
 
 mod any;
@@ -206,7 +207,12 @@ impl Connection {
         let missing = self.partial_frame().saturating_sub(self.buf.len());
         // An unauthenticated peer must not make us allocate much just by announcing a length.
         let most = if matches!(self.phase, Phase::Open) { usize::MAX } else { READ_MAX };
-        self.read_size.make_room(&mut self.buf, missing.min(most));
+        let data = self.header.map(|h| DataPlace {
+            at: h.front_len as usize + h.middle_len as usize,
+            len: h.data_len,
+            in_page: h.data_off,
+        });
+        self.read_size.make_room(&mut self.buf, missing.min(most), data);
         &mut self.buf
     }
 
@@ -588,6 +594,9 @@ impl Connection {
         if self.phase != Phase::Open {
             return self.on_early_message(h.kind, front).map(|()| true);
         }
+        // Here the seed is 0, but everywhere else all ones.
+        let is_known = footer.flags & Footer::NO_DATA_CRC == 0 && data.len() >= DataSegment::SHARED_MIN;
+        let data_crc = is_known.then(|| footer.data_crc ^ types::crc32c_zeros(u32::MAX, h.data_len.into()));
         let message = MessageFrame {
             kind: h.kind,
             tid: h.tid,
@@ -597,7 +606,7 @@ impl Connection {
             data_off: h.data_off,
             front,
             middle,
-            data: DataSegment::received(data, None),
+            data: DataSegment::received(data, data_crc),
         };
         // Clients acknowledge nothing in lossy sessions.
         self.events.push_back(ConnEvent::Message(Received { seq: h.seq, ack_seq: 0, message }));

@@ -37,7 +37,7 @@ fn receive(data_off: u16, len: u32, packet: usize) -> ([usize; 3], usize) {
 
 #[test]
 fn large_data_lies_in_its_page_where_the_sender_asks_for_it() {
-    for (data_off, len) in [(0, 70_000), (4082, 300_000), (1, 4 << 20), (1, 5_000_000)] {
+    for (data_off, len) in [(0, 70_000), (4082, 300_000), (1, 4 << 20), (1, 5_000_000), (0, 20_000_000)] {
         for packet in [1448, 65_483, usize::MAX] {
             assert_eq!(receive(data_off, len, packet).0, [usize::from(data_off); 3], "{len} bytes, {packet} at a time");
         }
@@ -49,5 +49,13 @@ fn the_data_of_a_whole_object_is_not_copied_however_it_arrives() {
     for packet in [1448, 8948, 65_483, usize::MAX] {
         let (_, moved) = receive(0, 4 << 20, packet);
         assert!(moved <= 3 * (128 << 10), "{moved} bytes were moved, with {packet} at a time");
+    }
+}
+
+#[test]
+fn longer_data_is_copied_about_once() {
+    for len in [5 << 20, 8 << 20, 20 << 20] {
+        let (_, moved) = receive(0, len, 65_483);
+        assert!(moved <= 3 * (len as usize * 5 / 4), "{moved} bytes were moved for {len}");
     }
 }

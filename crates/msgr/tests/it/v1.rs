@@ -346,6 +346,21 @@ fn a_message_is_delivered_once_and_when_it_is_complete() {
 }
 
 #[test]
+fn large_data_arrives_aligned_and_with_its_checksum() {
+    let (mut s, _) = osd_with_client(features::ALL & !features::RECONNECT_SEQ, None);
+    let data: Bytes = (0..300_000_u32).map(|i| i as u8).collect();
+    let sent = unsigned(&MessageFrame { data_off: 512, data: data.clone().into(), ..write_op() }, 1);
+    let mut events = Vec::new();
+    for packet in sent.chunks(1448) {
+        s.messenger.recv_buf(s.link).unwrap();
+        events.extend(s.receive(packet));
+    }
+    let [Event::Message { message, .. }] = &events[..] else { panic!("{} events", events.len()) };
+    assert_eq!(message.data.to_bytes().as_ptr() as usize % 4096, 512);
+    assert_eq!(message.data.crc32c(5), crc32c(5, &data));
+}
+
+#[test]
 fn data_in_several_buffers_is_sent_like_data_in_one() {
     let joined = DataSegment::join([vec![1; 13].into(), vec![2; 70_001].into()], &KnownCrcs::NONE);
     let [whole, parts] = [joined.to_bytes().into(), joined].map(|data| {
