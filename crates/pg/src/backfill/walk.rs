@@ -143,8 +143,9 @@ pub(crate) struct Backfill {
     awaited_is_free: bool,
     /// Its writes go on at this time if backfill has not had its turn by then.
     pub give_way_at: Option<Duration>,
-    /// How often that has happened since the last object was sent.
+    /// How often that has happened, and to which head. Not counted beyond a push or a pause.
     pub(super) missed_turns: u32,
+    last_awaited: Option<HObject>,
 }
 
 impl Backfill {
@@ -407,6 +408,9 @@ impl Backfill {
 
     /// The object that is next is being written: new writes to it wait, so that its turn comes.
     pub(super) fn wait_for(&mut self, head: HObject) {
+        if self.last_awaited.replace(head.clone()).as_ref() != Some(&head) {
+            self.missed_turns = 0;
+        }
         self.awaited = Some(head);
     }
 
@@ -441,6 +445,7 @@ impl Backfill {
     /// Slots are given back; what is on its way still arrives.
     pub(super) fn pause(&mut self) {
         self.scanning.clear();
+        self.missed_turns = 0;
     }
 }
 
@@ -544,6 +549,22 @@ mod tests {
         assert!(b.may_still_have(TARGET, &soid));
         assert!(listed(&mut b, Interval { begin: object("b"), ..list(&[("z", 1)]) }));
         assert!(b.removed(TARGET).is_empty());
+    }
+
+    #[test]
+    fn missed_turns_delay_only_the_writes_to_their_object_and_only_until_a_pause() {
+        let wait_ms = |b: &mut Backfill, name| {
+            b.wait_for(object(name));
+            b.await_turn(Duration::ZERO);
+            let limit = b.give_way_at.unwrap().as_millis();
+            b.missed_turns += 1;
+            b.give_way();
+            limit
+        };
+        let mut b = Backfill::default();
+        assert_eq!(["a", "a", "a", "b", "b"].map(|name| wait_ms(&mut b, name)), [50, 100, 200, 50, 100]);
+        b.pause();
+        assert_eq!(wait_ms(&mut b, "b"), 50);
     }
 
     #[test]
