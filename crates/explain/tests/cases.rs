@@ -54,3 +54,19 @@ fn a_disk_that_is_only_full_need_not_be_replaced() {
     let said = &text[parts(&text).0.len()..];
     assert!(said.contains("after you have made room") && !said.contains("replaced its disk"), "{said}");
 }
+
+#[test]
+fn an_osd_that_is_out_need_not_be_marked_out() {
+    for (recorded, instead) in [
+        (include_str!("../testdata/too-many-repairs.txt"), "ceph osd safe-to-destroy 0"),
+        (include_str!("../testdata/flapping.txt"), "is flapping"),
+        (include_str!("../testdata/slow-disk.txt"), "spirula stop osd."),
+        (include_str!("../testdata/slow-replica.txt"), "spirula stop osd."),
+        (include_str!("../testdata/spillover.txt"), "compact"),
+    ] {
+        assert!(recorded.contains("$ ceph osd out"));
+        let text = played(&recorded.replace(r#""in":1,"weight":1,"#, r#""in":0,"weight":0,"#));
+        let said = &text[parts(&text).0.len()..];
+        assert!(said.contains(instead) && !said.contains("$ ceph osd out"), "{said}");
+    }
+}

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use types::{OsdId, PgId, PoolId};
 
-use super::{
-    RECOVERY_TRAFFIC, down_osds_of, downtime, failed_stores_last, marked_out_in, no_place, pools_of, start_osds,
-};
+use super::{down_osds_of, downtime, failed_stores_last, mark_out, marked_out_in, no_place, pools_of, start_osds};
 use crate::command::Command;
 use crate::facts::{Facts, PgFacts};
 use crate::finding::{Advice, Finding, Severity, Waiting, codes};
@@ -138,9 +136,9 @@ fn advice(f: &Facts, id: PoolId, copies: usize, down: &[OsdId]) -> Vec<Advice> {
     let pool = &f.pools[&id];
     let mut all = start_osds(f, down, "the PGs resume I/O within seconds and copy only what changed");
     if can_move(f, id) {
-        all.extend(down.iter().filter(|osd| f.is_in(**osd)).take(3).map(|osd| {
+        all.extend(down.iter().filter(|osd| f.is_in(**osd)).take(3).filter_map(|osd| {
             let does = format!("gives up on osd.{osd} for now: other OSDs take over, using the remaining copies");
-            Advice::new(Command::out(*osd), does, safety::out(f, *osd)).with_risk(RECOVERY_TRAFFIC)
+            mark_out(f, *osd, does)
         }));
     }
     let command = Command::pool_set(&pool.name, "min_size", &copies.to_string());

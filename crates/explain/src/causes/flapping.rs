@@ -3,7 +3,7 @@
 use sorted::SortedMap;
 use types::OsdId;
 
-use super::RECOVERY_TRAFFIC;
+use super::mark_out;
 use crate::command::Command;
 use crate::facts::Facts;
 use crate::finding::{Advice, Finding, Severity, Waiting};
@@ -64,7 +64,6 @@ fn finding(f: &Facts, osd: OsdId, history: &History) -> Finding {
     let does = "shows which of its heartbeats are slow, by peer and network";
     let network = Advice::new(Command::ask_osd(osd, "dump_osd_network"), does, safety::read_only());
     let does = format!("moves the data of osd.{osd} to other OSDs, so that you can stop and examine it");
-    let out = Advice::new(Command::out(osd), does, safety::out(f, osd)).with_risk(RECOVERY_TRAFFIC);
     Finding {
         evidence: vec![format!("last failure: {last_reason}"), format!("now {state}, on host {}", f.host_of(osd))],
         data: "not affected, but its PGs peer and recover each time".into(),
@@ -73,7 +72,7 @@ fn finding(f: &Facts, osd: OsdId, history: &History) -> Finding {
             true => format!("will not help: {} says why", f.log_of(&format!("osd.{osd}"))),
             false => "will not help: check its network, disk and memory".to_owned(),
         }),
-        advice: (f.is_up(osd) && !crashes).then_some(network).into_iter().chain([out]).collect(),
+        advice: (f.is_up(osd) && !crashes).then_some(network).into_iter().chain(mark_out(f, osd, does)).collect(),
         osds: vec![osd],
         ..Finding::new("flapping", Severity::Warning, sentence)
     }

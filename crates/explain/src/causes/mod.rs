@@ -40,7 +40,7 @@ use types::{OsdId, PgId, PoolId};
 
 use crate::command::{Act, Command};
 use crate::facts::{Facts, Hang, OsdFacts};
-use crate::finding::{Advice, Finding, Safety};
+use crate::finding::{Advice, Finding, Safety, Text};
 use crate::safety;
 use crate::words;
 
@@ -143,6 +143,12 @@ fn downtime(f: &Facts, osd: OsdId) -> String {
         None => String::new(),
     };
     format!("osd.{osd} {down}{notes}{why}")
+}
+
+/// Advises to mark an OSD out, unless it is known to be out already.
+fn mark_out(f: &Facts, osd: OsdId, does: impl Into<Text>) -> Option<Advice> {
+    (f.is_in(osd) || f.unanswered.contains_key("osd dump"))
+        .then(|| Advice::new(Command::out(osd), does, safety::out(f, osd)).with_risk(RECOVERY_TRAFFIC))
 }
 
 /// Moves commands that start an OSD whose store has failed behind others that are safe: it will probably fail again.

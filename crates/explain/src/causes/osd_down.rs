@@ -2,7 +2,7 @@
 
 use types::{OsdId, PgId};
 
-use super::{RECOVERY_TRAFFIC, downtime, failed_stores_last, marked_out_in, pools_of, start_osds};
+use super::{downtime, failed_stores_last, mark_out, marked_out_in, pools_of, start_osds};
 use crate::command::Command;
 use crate::facts::{Facts, PgFacts};
 use crate::finding::{Advice, Finding, Severity, Waiting, codes};
@@ -82,9 +82,9 @@ fn finding(f: &Facts, down: Vec<OsdId>, pgs: Vec<PgId>) -> Finding {
         false => "it copies only what changed in the meantime",
     };
     let mut advice = start_osds(f, &down, then);
-    advice.extend(in_.iter().filter(|osd| safety::can_be_recreated(f, **osd)).take(3).map(|osd| {
+    advice.extend(in_.iter().filter(|osd| safety::can_be_recreated(f, **osd)).take(3).filter_map(|osd| {
         let does = format!("recreates the copies of osd.{osd} on other OSDs now, without waiting for it");
-        Advice::new(Command::out(*osd), does, safety::out(f, *osd)).with_risk(RECOVERY_TRAFFIC)
+        mark_out(f, *osd, does)
     }));
     advice.extend(out.iter().take(3).map(|osd| {
         let does = format!("removes osd.{osd} from the cluster, if it will never come back");

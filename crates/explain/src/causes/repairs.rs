@@ -2,7 +2,7 @@
 
 use types::OsdId;
 
-use super::RECOVERY_TRAFFIC;
+use super::mark_out;
 use crate::command::Command;
 use crate::facts::Facts;
 use crate::finding::{Advice, Finding, Severity, Waiting, codes};
@@ -31,9 +31,14 @@ fn finding(f: &Facts, id: OsdId, repaired: u64, is_failing: bool) -> Finding {
         return Finding { waiting, ..common(Severity::Note, sentence) };
     }
     let does = format!("moves its data to other OSDs; when all PGs are clean, purge osd.{id} and replace its disk");
+    let advice = mark_out(f, id, does).unwrap_or_else(|| {
+        let does =
+            format!("shows whether the data of osd.{id}, which is out, has moved; then purge it and replace its disk");
+        Advice::new(Command::manual(format!("ceph osd safe-to-destroy {id}")), does, safety::read_only())
+    });
     Finding {
         waiting: Waiting::no("makes it worse: failing disks do not recover"),
-        advice: vec![Advice::new(Command::out(id), does, safety::out(f, id)).with_risk(RECOVERY_TRAFFIC)],
+        advice: vec![advice],
         ..common(Severity::Warning, format!("The disk of osd.{id} returned {copies} and should be replaced."))
     }
 }

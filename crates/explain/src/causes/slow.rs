@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use sorted::{SortedMap, SortedSet};
 use types::{OsdId, PgId};
 
-use super::RECOVERY_TRAFFIC;
+use super::mark_out;
 use crate::command::Command;
 use crate::facts::{self, Facts, SlowOp};
 use crate::finding::{Advice, Finding, Severity, Waiting, codes};
@@ -153,7 +153,7 @@ fn advice(f: &Facts, bottleneck: &Bottleneck, culprit: Option<OsdId>, reporter: 
     if let Some(osd) = culprit.filter(|osd| f.is_up(*osd) && !matches!(bottleneck, Bottleneck::Queue(_))) {
         all.push(stop_slow_osd(f, osd));
         let does = format!("moves the data of osd.{osd} to other OSDs");
-        all.push(Advice::new(Command::out(osd), does, safety::out(f, osd)).with_risk(RECOVERY_TRAFFIC));
+        all.extend(mark_out(f, osd, does));
     }
     all
 }

@@ -2,12 +2,11 @@
 
 use types::OsdId;
 
-use super::RECOVERY_TRAFFIC;
+use super::mark_out;
 use super::slow::stop_slow_osd;
 use crate::command::Command;
 use crate::facts::Facts;
 use crate::finding::{Advice, Finding, Safety, Severity, Waiting, codes};
-use crate::safety;
 use crate::words;
 
 /// A disk is slow if its latency in ms and the ratio to the usual latency both exceed one of these pairs.
@@ -55,17 +54,15 @@ fn finding(f: &Facts, id: OsdId, latency: f64, usual: Option<f64>) -> Finding {
         "moves reads to other OSDs (osd.{id} is the primary of {} now); writes still wait for it",
         words::count(primary_of, "PG")
     );
+    let never_primary =
+        Advice::new(Command::never_primary(id), move_reads, Safety::Yes("it changes primaries, not copies".into()));
     let sentence = format!("The disk of osd.{id} is slow: a write takes {}{usual}.", ms(latency));
     Finding {
         evidence: vec![format!("`ceph osd perf` shows a commit latency of {}", ms(latency))],
         data: "intact: writes are acknowledged only when they are on disk".into(),
         io: "slow for every write to a PG with a copy on it".into(),
         waiting: Waiting::no("helps only if the disk recovers: check the kernel log and its SMART values"),
-        advice: vec![
-            stop_slow_osd(f, id),
-            Advice::new(Command::out(id), move_data, safety::out(f, id)).with_risk(RECOVERY_TRAFFIC),
-            Advice::new(Command::never_primary(id), move_reads, Safety::Yes("it changes primaries, not copies".into())),
-        ],
+        advice: [stop_slow_osd(f, id)].into_iter().chain(mark_out(f, id, move_data)).chain([never_primary]).collect(),
         osds: vec![id],
         health: codes(&["SLOW_OPS"]),
         ..Finding::new("disk-slow", Severity::Warning, sentence)

@@ -2,7 +2,7 @@
 
 use types::{OsdId, OsdStat};
 
-use super::RECOVERY_TRAFFIC;
+use super::mark_out;
 use crate::command::Command;
 use crate::facts::Facts;
 use crate::finding::{Advice, Finding, Safety, Severity, Waiting, codes};
@@ -20,12 +20,12 @@ pub fn find(f: &Facts, found: &mut Vec<Finding>) {
         "moves its data to other OSDs; when all PGs are clean, give osd.{first} a new store with a larger --db, and mark it in"
     );
     let accept = Command::manual(format!("ceph config set osd.{first} bluestore_warn_on_bluefs_spillover false"));
-    let advice = vec![
+    let mut advice = vec![
         Advice::new(compact, frees, Safety::Yes("clients continue, though they share the disks with it".into())),
         Advice::new(Command::restart_osd(f, first), grows, safety::stop(f, first)),
         Advice::new(accept, "ends the warning, if the OSD is fast enough", Safety::Yes("it moves nothing".into())),
-        Advice::new(Command::out(first), empties, safety::out(f, first)).with_risk(RECOVERY_TRAFFIC),
     ];
+    advice.extend(mark_out(f, first, empties));
     let sentence = format!("The device for the metadata of {} is too small.", words::osds(&osds));
     found.push(Finding {
         evidence: check.detail.iter().take(4).map(|line| line.trim().to_owned()).collect(),
