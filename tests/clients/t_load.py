@@ -1,8 +1,10 @@
-"""Heavy load never blocks the cluster: the short part of `load.py`."""
+"""Heavy load never blocks the cluster: the short parts of `load.py` and `busy_images.py`."""
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Callable
+from pathlib import Path
 
 from cluster import Cluster, alone
 from load import KIB, MIB, OURS, Scenario, cluster, crowd, paused, play, writers
@@ -37,6 +39,12 @@ def writes_go_on_when_a_replica_stood_still(t: Context) -> None:
 @test
 def busy_clients_are_served_beside_many_idle_ones(t: Context) -> None:
     bears(t, crowd(busy=20, idle=200), 2)
+
+
+@test
+def busy_images_keep_their_data_while_daemons_die_and_pgs_move(t: Context) -> None:
+    script = Path(__file__).with_name('busy_images.py')
+    subprocess.run([sys.executable, script, '--spirula', t.binary, '--seconds', '15', '--seed', '1'], check=True)
 
 
 @test
