@@ -202,7 +202,10 @@ pub fn wait_healthy(dir: &ClusterDir) -> Result<String> {
         }
         interrupt::check()?;
         if start.elapsed() > HEALTH_TIMEOUT {
-            bail!("still {status} after {} s: `spirula explain --dir {dir}` says why", HEALTH_TIMEOUT.as_secs());
+            bail!(
+                "still {status} after {} s: `spirula explain --dir {dir}` says why; the daemons keep running",
+                HEALTH_TIMEOUT.as_secs()
+            );
         }
         std::thread::sleep(POLL);
     }
