@@ -73,8 +73,9 @@ pub fn merge_log(
     check_overlap(log, &theirs)?;
     let no_overlap =
         NoOverlap { ours_tail: log.tail, ours_head: log.head, theirs_tail: theirs.tail, theirs_head: theirs.head };
-    // The primary has decided that the logs can be joined.
-    let cut = common_point(log, &theirs, theirs.tail, &info.history).ok_or(no_overlap)?;
+    // The primary has decided that the logs can be joined. An older one does so even across `force-create-pg`.
+    let history = PgHistory { epoch_pool_created: 0, ..info.history.clone() };
+    let cut = common_point(log, &theirs, theirs.tail, &history).ok_or(no_overlap)?;
     let mut removed = Vec::new();
     let our_tail = log.tail;
     let (older, newer): (Vec<LogEntry>, Vec<LogEntry>) = theirs.log.into_iter().partition(|e| e.version <= our_tail);
@@ -331,6 +332,19 @@ mod tests {
         assert_eq!(common_point(&mine.log, &theirs, theirs.tail, &split), Some(v(5, 8)));
         let created_again = PgHistory { epoch_pool_created: 6, last_epoch_split: 8, ..split };
         assert_eq!(common_point(&mine.log, &theirs, theirs.tail, &created_again), None);
+    }
+
+    #[test]
+    fn a_copy_from_before_force_create_pg_follows_an_older_primary_that_joins_the_logs() {
+        let mut mine = copy(vec![write("a", v(3, 2), v(3, 1))]);
+        mine.log.tail = v(3, 1);
+        mine.info.history = PgHistory { epoch_pool_created: 6, last_epoch_split: 8, ..PgHistory::default() };
+        let mut theirs = copy(vec![write("b", v(7, 1), EVersion::ZERO)]);
+        theirs.log.tail = v(2, 1);
+        let sent = theirs.log.copy_after(EVersion::ZERO);
+        assert_eq!(common_point(&mine.log, &sent, sent.tail, &mine.info.history), None);
+        assert!(merge_log(&mut mine.log, &mut mine.missing, &mut mine.info, &theirs.info, sent).is_ok());
+        assert_eq!(mine.log.head, v(7, 1));
     }
 
     #[test]
