@@ -95,40 +95,37 @@ impl Exec<'_, '_> {
     /// Checks that the write fits into a single record of the store's log. That also has the index of a new clone, the omaps
     /// that are copied for a snapshot or a rollback, and the keys of the ranges that are removed.
     pub fn check_record_bytes(&self) -> Step {
-        let (max, whole) = (self.env.cfg.request_bytes_max, (None, None));
-        let at_most = |bytes, max| if bytes <= max { Ok(bytes) } else { Err(Stop::from(EFBIG)) };
+        let [cloned_max, record_max] = [CLONED_OMAP_FACTOR, RECORD_FACTOR].map(|n| n * self.env.cfg.request_bytes_max);
+        let copied = |oid, max| self.omap_bytes(oid, (None, None), |key, value| key.len() + value.len(), max);
         let mut bytes = self.data_bytes;
         if self.needs_clone() {
             // Each row has the names in its value, and escaped in its key.
             let names = [&self.soid().oid, &self.soid().key, &self.soid().nspace].map(|name| name.len());
-            let row = BYTES_PER_SNAP + 3 * names.iter().sum::<usize>();
-            bytes += at_most((self.new_snaps() * row) as u64, max)?;
+            bytes += (self.new_snaps() * (BYTES_PER_SNAP + 3 * names.iter().sum::<usize>())) as u64;
             if self.before.oi.is_omap() {
-                bytes += self.omap_bytes(&self.goid, whole, |key, value| key.len() + value.len())?;
+                bytes += copied(&self.goid, cloned_max)?;
             }
         }
-        let mut removed = 0;
         for op in &self.txn.ops {
-            match op {
-                TxOp::Clone { oid, .. } => {
-                    bytes += self.omap_bytes(oid, whole, |key, value| key.len() + value.len())?
-                }
+            let room = record_max.saturating_sub(bytes);
+            bytes += match op {
+                TxOp::Clone { oid, .. } => copied(oid, room)?,
                 TxOp::OmapRmRange { first, last, .. } => {
-                    let more = self.omap_bytes(&self.goid, (Some(first), Some(last)), |key, _| key.len())?;
-                    removed = at_most(removed + more, CLONED_OMAP_FACTOR * max)?;
+                    self.omap_bytes(&self.goid, (Some(first), Some(last)), |key, _| key.len(), room)?
                 }
-                _ => (),
-            }
+                _ => 0,
+            };
         }
-        at_most(bytes + removed, RECORD_FACTOR * max).map(drop)
+        if bytes <= record_max { Ok(()) } else { Err(EFBIG.into()) }
     }
 
-    /// The size of the rows between two keys in a record. EFBIG once that is too large.
+    /// The size of the rows between two keys in a record. EFBIG once that is more than `max`.
     fn omap_bytes(
         &self,
         oid: &GHObject,
         (after, before): (Option<&ByteStr>, Option<&ByteStr>),
         row_bytes: fn(&ByteStr, &Bytes) -> usize,
+        max: u64,
     ) -> Step<u64> {
         const PAGE: usize = 64;
         let (mut after, mut bytes) = (after.cloned(), 0);
@@ -137,7 +134,7 @@ impl Exec<'_, '_> {
             let page = self.env.store.omap_between(self.coll(), oid, from, to, PAGE);
             let (rows, has_more) = page.map_err(|e| damaged(oid, &e))?;
             bytes += rows.iter().map(|(key, value)| ROW_BYTES + row_bytes(key, value) as u64).sum::<u64>();
-            if bytes > CLONED_OMAP_FACTOR * self.env.cfg.request_bytes_max {
+            if bytes > max {
                 return Err(EFBIG.into());
             }
             if !has_more {

@@ -150,6 +150,18 @@ fn a_rollback_is_refused_if_it_would_copy_two_omaps_that_are_too_large_together(
 }
 
 #[test]
+fn an_omap_that_is_too_large_for_a_snapshot_can_be_rolled_back_to_if_an_earlier_version_copied_it() {
+    let mut r = Rig::new();
+    for n in 0..150 {
+        assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&format!("{n:03}"), &"v".repeat(100))]))]), 0);
+    }
+    (r.msg.snap_seq, r.msg.snaps) = (3, vec![3]);
+    assert_eq!(r.run("o", vec![encoded(op::OMAPRMKEYRANGE, &("0".to_owned(), "2".to_owned()))]), 0);
+    r.cfg.request_bytes_max = 4096;
+    assert_eq!(r.run("o", vec![OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 3 }, "")]), 0);
+}
+
+#[test]
 fn a_clone_with_a_long_name_can_have_only_so_many_snapshots() {
     let (mut r, name) = (Rig::new(), "o".repeat(2000));
     r.cfg.request_bytes_max = 64 << 10;
@@ -164,12 +176,12 @@ fn a_clone_with_a_long_name_can_have_only_so_many_snapshots() {
 fn one_request_removes_only_as_many_keys_as_fit_into_a_record_of_the_store() {
     let mut r = Rig::new();
     r.cfg.request_bytes_max = 4096;
-    for n in 0..200 {
+    for n in 0..300 {
         assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&format!("{n:03}{:97}", ""), "")]))]), 0);
     }
     let range = |first: &str, last: &str| encoded(op::OMAPRMKEYRANGE, &(first.to_owned(), last.to_owned()));
     let requests =
-        [vec![range("0", "2")], vec![range("0", "099"), range("1", "2")], vec![range("0", "1")], vec![range("0", "2")]];
+        [vec![range("0", "3")], vec![range("0", "099"), range("1", "3")], vec![range("0", "2")], vec![range("0", "3")]];
     assert_eq!(requests.map(|ops| r.run("o", ops)), [-EFBIG, -EFBIG, 0, 0]);
 }
 
