@@ -4,7 +4,7 @@ use bytes::Bytes;
 use os::TxOp;
 use types::errno::{EEXIST, EFBIG, EINVAL, ENOENT};
 use types::pool::flag;
-use types::{object_flag, op, op_flag};
+use types::{SnapId, object_flag, op, op_flag};
 
 use super::Loss;
 use super::exec::{Exec, Step, decoded, kib};
@@ -221,7 +221,9 @@ impl Exec<'_, '_> {
         if !self.modify && self.was_lost() {
             self.create_object();
         }
-        let whiteout = !self.snapset.clones.is_empty() || self.needs_clone();
+        let newest: Option<&SnapId> = self.snapc.snaps.first();
+        let will_clone = newest.is_some_and(|s| *s > self.snapset.seq) && !self.was_lost();
+        let whiteout = !self.snapset.clones.is_empty() || will_clone;
         if !self.obs.exists || self.obs.oi.is_whiteout() && whiteout {
             return Err(ENOENT.into());
         }

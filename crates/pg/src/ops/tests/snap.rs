@@ -303,12 +303,13 @@ fn a_rollback_to_a_lost_clone_fails_and_keeps_the_head() {
     assert_eq!((r.roll_back("o", 4), r.data("o")), (-EIO, before));
 }
 
+/// Clients can see it: the version of a later request is that of the whiteout.
 #[test]
-fn an_object_that_one_request_creates_and_deletes_leaves_no_whiteout() {
+fn an_object_that_one_request_creates_and_deletes_leaves_a_whiteout_as_in_ceph() {
     let mut r = Rig::new();
     r.snaps(5, &[5]);
     assert_eq!(r.run("o", vec![write_full("x"), plain(op::DELETE)]), 0);
-    assert_eq!((r.sums(), r.counted()), ((0, 0, 0, 0), (0, 0, 0, 0)));
+    assert_eq!((r.sums(), r.counted()), ((1, 0, 1, 0), (1, 0, 1, 0)));
 }
 
 #[test]
