@@ -52,6 +52,7 @@ mod owners;
 mod ownership;
 mod pace;
 mod pack;
+mod page_sums;
 mod patch;
 mod precompressed;
 mod prefetch;

@@ -6,20 +6,21 @@
 //! - each value carries the crc32c of its key and itself;
 //! - all pages are verified when a store is opened ([`RedbBase::open_checked`]), since a damaged key or branch would
 //!   hide rows;
-//! - a page that is read again must match what was read before, or written since (`Backend`).
+//! - a page that is read again must match what was verified then, or written since ([`PageSums`]).
 
 use std::fmt;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
 
-use crate::crc::{crc32c, crc32c_of};
+use crate::crc::crc32c_of;
 use crate::device::{BlockDevice, read_repeatedly};
 use crate::kv::{KvBase, KvError, Mark, Rows, Table, Wait};
 use crate::overlay::Overlay;
+use crate::page_sums::PageSums;
 use crate::scratch;
 
 const STATE: TableDefinition<'static, &'static str, u64> = TableDefinition::new("state");
@@ -73,17 +74,25 @@ impl RedbBase {
     /// # Errors
     /// [`KvError::Damaged`] if it is damaged; nothing is changed then.
     pub fn open_checked(device: Arc<dyn BlockDevice>, cache_bytes: usize) -> Result<Self, KvError> {
-        // On a copy, since redb's check repairs what it finds, which may revert to an earlier state.
-        let copy = scratch::over_one(&device);
-        match without_panic(|| Self::open(copy, cache_bytes).map(|mut base| base.check()))?? {
-            Ok(true) => Self::open(device, cache_bytes),
-            Ok(false) => Err(KvError::Damaged(String::new())),
-            Err(e) => Err(KvError::Damaged(format!(" ({e})"))),
-        }
+        let checked = || {
+            let pages = PageSums::over(device.clone());
+            // On a copy, since redb's check repairs what it finds, which may revert to an earlier state.
+            let copy = scratch::over_one(&pages);
+            match without_panic(|| Self::open_on(copy, cache_bytes).map(|mut base| base.check()))?? {
+                Ok(true) => Ok(pages),
+                Ok(false) => Err(KvError::Damaged(String::new())),
+                Err(e) => Err(KvError::Damaged(format!(" ({e})"))),
+            }
+        };
+        Self::open_on(read_repeatedly(checked, || device.drop_cached(0, device.len()))?, cache_bytes)
     }
 
     pub fn open(device: Arc<dyn BlockDevice>, cache_bytes: usize) -> Result<Self, KvError> {
-        let backend = Backend { device: device.clone(), sums: Mutex::default() };
+        Self::open_on(PageSums::over(device), cache_bytes)
+    }
+
+    fn open_on(device: Arc<dyn BlockDevice>, cache_bytes: usize) -> Result<Self, KvError> {
+        let backend = Backend(device.clone());
         let made = || Database::builder().set_cache_size(cache_bytes).create_with_backend(backend).map_err(db);
         let db = without_panic(made)?.map_err(|e| match has_no_header(&*device) {
             // It may as well have been a tree.
@@ -210,88 +219,29 @@ impl KvBase for RedbBase {
     }
 }
 
-const PAGE: usize = 4096;
-
-/// The checksum of a page; never 0.
-fn sum(page: &[u8]) -> u32 {
-    crc32c(page).max(1)
-}
-
 /// Adapts our devices to redb.
-///
-/// Invariant: `sums` has the checksum of every page that was completely read or written since this was created, and 0
-/// for the others. redb never reads a page while it writes it.
 #[derive(Debug)]
-struct Backend {
-    device: Arc<dyn BlockDevice>,
-    sums: Mutex<Vec<u32>>,
-}
-
-impl Backend {
-    fn sums(&self) -> MutexGuard<'_, Vec<u32>> {
-        self.sums.lock().unwrap_or_else(|p| p.into_inner())
-    }
-
-    /// The first of these pages that has changed unexpectedly.
-    fn changed(&self, first: usize, pages: &[u8]) -> Option<usize> {
-        (first..).zip(pages.chunks_exact(PAGE)).find_map(|(n, page)| {
-            let found = sum(page);
-            let mut sums = self.sums();
-            if sums.len() <= n {
-                sums.resize(n + 1, 0);
-            }
-            let known = std::mem::replace(&mut sums[n], found);
-            if known != 0 && known != found {
-                sums[n] = known;
-                return Some(n);
-            }
-            None
-        })
-    }
-
-    fn forget(&self, off: u64, end: u64) {
-        let mut sums = self.sums();
-        let pages = off as usize / PAGE..(end as usize).div_ceil(PAGE).min(sums.len());
-        if let Some(pages) = sums.get_mut(pages) {
-            pages.fill(0);
-        }
-    }
-}
+struct Backend(Arc<dyn BlockDevice>);
 
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.device.len())
+        Ok(self.0.len())
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let len = out.len() as u64;
-        let read = || {
-            self.device.read_at(offset, out)?;
-            let changed = offset.is_multiple_of(PAGE as u64).then(|| self.changed(offset as usize / PAGE, out));
-            let Some(page) = changed.flatten() else { return Ok(()) };
-            let text = format!("page {page} of `kv` has changed since it was written");
-            Err(io::Error::new(io::ErrorKind::InvalidData, text))
-        };
-        read_repeatedly(read, || self.device.drop_cached(offset, len))
+        self.0.read_at(offset, out)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.device.set_len(len)?;
-        self.forget(len, u64::MAX);
-        Ok(())
+        self.0.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.device.sync()
+        self.0.sync()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.forget(offset, offset + data.len() as u64);
-        self.device.write_at(offset, data)?;
-        if offset.is_multiple_of(PAGE as u64) {
-            self.changed(offset as usize / PAGE, data);
-        }
-        Ok(())
+        self.0.write_at(offset, data)
     }
 }
 
@@ -358,5 +308,29 @@ mod tests {
             noticed += u32::from(!finds_no_wrong_row(&base));
         }
         assert!(noticed > 10, "{noticed}");
+    }
+
+    /// The conversion replaces the only copy of the metadata by what this reads.
+    #[test]
+    fn a_page_that_changes_between_the_check_and_its_first_use_hides_no_rows() {
+        let (disk, mut noticed) = (filled(), 0);
+        for page in (1..disk.kv.len() / 4096).step_by(3) {
+            let hurt = disk.crash(CrashLoss::None, &mut |_| 0).kv.clone();
+            let base = RedbBase::open_checked(hurt.clone(), 0).unwrap();
+            hurt.misdirect_write(page - 1, page);
+            let rows = base.range(Table::Omap, b"a", b"z", Wait::Yes).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+            match rows {
+                Ok(rows) => assert!(rows.len() == ROWS as usize && rows.is_sorted(), "page {page}"),
+                Err(_) => noticed += 1,
+            }
+        }
+        assert!(noticed > 10, "{noticed}");
+    }
+
+    #[test]
+    fn pages_that_were_read_wrongly_once_are_read_again_for_the_check() {
+        let disk = filled();
+        disk.kv.misread_everything();
+        assert!(finds_no_wrong_row(&RedbBase::open_checked(disk.kv.clone(), 1 << 20).unwrap()));
     }
 }
