@@ -310,6 +310,23 @@ mod tests {
         assert!(durable_rows.is_sorted() && durable_rows.len() > 3, "each commit saves more: {durable_rows:?}");
     }
 
+    /// Such a store lacks the tables of later formats anyway.
+    #[test]
+    fn a_table_whose_name_is_damaged_does_not_pass_for_an_empty_one() {
+        let old = Old::new("name");
+        let mut kv = fs::read(old.0.join("kv")).unwrap();
+        let names = b"objectomap";
+        for at in 0..kv.len() {
+            if kv[at..].starts_with(names) {
+                kv[at + names.len() - 1] ^= 1;
+            }
+        }
+        fs::write(old.0.join("kv"), &kv).unwrap();
+        assert!(old.open().is_err());
+        assert!(!fsck(&old.0).is_empty());
+        assert!(fs::read(old.0.join("kv")).unwrap() == kv);
+    }
+
     #[test]
     fn the_new_files_get_the_owner_and_mode_of_the_old_ones() {
         let old = Old::new("owner");

@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
-use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
+use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition, TableError};
 
 use crate::crc::crc32c_of;
 use crate::device::{BlockDevice, read_repeatedly};
@@ -55,7 +55,16 @@ fn has_no_header(device: &dyn BlockDevice) -> bool {
     !device.is_empty() && device.read_at(0, &mut start).is_ok() && start != *b"redb"
 }
 
-type ReadTable = redb::ReadOnlyTable<&'static [u8], &'static [u8]>;
+/// An older store lacks some tables until its next checkpoint. They are not made when it is opened: that would give the
+/// page that lists the tables a valid checksum before it is verified.
+fn if_exists<T>(table: Result<T, TableError>) -> Result<Option<T>, KvError> {
+    match table {
+        Err(TableError::TableDoesNotExist(_)) => Ok(None),
+        table => table.map(Some).map_err(db),
+    }
+}
+
+type ReadTable = Option<redb::ReadOnlyTable<&'static [u8], &'static [u8]>>;
 
 pub struct RedbBase {
     view: RwLock<Option<Arc<[ReadTable; Table::ALL.len()]>>>,
@@ -100,21 +109,8 @@ impl RedbBase {
             false => e,
         })?;
         let base = Self { view: RwLock::new(None), db };
-        // A new store has no tables yet, an older one lacks some.
-        if base.refresh().is_err() {
-            base.make_tables()?;
-            base.refresh()?;
-        }
+        base.refresh()?;
         Ok(base)
-    }
-
-    fn make_tables(&self) -> Result<(), KvError> {
-        let txn = self.db.begin_write().map_err(db)?;
-        for table in Table::ALL {
-            txn.open_table(definition(table)).map_err(db)?;
-        }
-        txn.open_table(STATE).map_err(db)?;
-        txn.commit().map_err(db)
     }
 
     fn view(&self) -> Arc<[ReadTable; Table::ALL.len()]> {
@@ -140,15 +136,17 @@ fn unseal(table: Table, key: &[u8], sealed: &[u8]) -> Result<Bytes, KvError> {
 impl KvBase for RedbBase {
     fn get(&self, table: Table, key: &[u8], _: Wait) -> Result<Option<Bytes>, KvError> {
         let view = self.view();
-        let found = view[table as usize].get(key).map_err(db)?;
+        let Some(rows) = &view[table as usize] else { return Ok(None) };
+        let found = rows.get(key).map_err(db)?;
         found.map(|guard| unseal(table, key, guard.value())).transpose()
     }
 
     fn range(&self, table: Table, from: &[u8], to: &[u8], _: Wait) -> Result<Rows<'_>, KvError> {
-        if from >= to {
+        let view = self.view();
+        let Some(rows) = view[table as usize].as_ref().filter(|_| from < to) else {
             return Ok(Box::new(std::iter::empty()));
-        }
-        let rows = self.view()[table as usize].range::<&[u8]>(from..to).map_err(db)?;
+        };
+        let rows = rows.range::<&[u8]>(from..to).map_err(db)?;
         Ok(Box::new(rows.map(move |row| {
             let (key, value) = row.map_err(db)?;
             Ok((key.value().to_vec(), unseal(table, key.value(), value.value())?))
@@ -191,7 +189,7 @@ impl KvBase for RedbBase {
 
     fn refresh(&self) -> Result<(), KvError> {
         let txn = self.db.begin_read().map_err(db)?;
-        let open = |table: Table| txn.open_table(definition(table)).map_err(db);
+        let open = |table: Table| if_exists(txn.open_table(definition(table)));
         let [a, b, c, d, e, f, g] = Table::ALL;
         let tables = Arc::new([open(a)?, open(b)?, open(c)?, open(d)?, open(e)?, open(f)?, open(g)?]);
         *self.view.write().unwrap_or_else(|p| p.into_inner()) = Some(tables);
@@ -200,8 +198,11 @@ impl KvBase for RedbBase {
 
     fn mark(&self) -> Result<Mark, KvError> {
         let txn = self.db.begin_read().map_err(db)?;
-        let state = txn.open_table(STATE).map_err(db)?;
-        let field = |name| Ok(state.get(name).map_err(db)?.map_or(0, |v| v.value()));
+        let state = if_exists(txn.open_table(STATE))?;
+        let field = |name| match &state {
+            Some(state) => Ok(state.get(name).map_err(db)?.map_or(0, |v| v.value())),
+            None => Ok(0),
+        };
         Ok(Mark {
             wal_pos: field("wal_pos")?,
             wal_txn: field("wal_txn")?.max(1),

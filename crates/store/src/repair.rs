@@ -89,12 +89,15 @@ fn apply(devices: &Devices, superblock: &Superblock, findings: &[Finding]) -> Re
         devices.block.set_len(superblock.size)?;
         devices.block.sync()?;
     }
-    let mut base = kv::open(devices.kv.clone(), Options::default().kv_cache_bytes)?;
-    if findings.iter().any(|f| f.1 == Remedy::RebuildTree) {
+    let (device, cache_bytes) = (devices.kv.clone(), Options::default().kv_cache_bytes);
+    let base: Arc<dyn KvBase> = if findings.iter().any(|f| f.1 == Remedy::RebuildTree) {
+        let mut base = kv::open(device, cache_bytes)?;
         // Rebuilds what it finds damaged.
         base.check()?;
-    }
-    let base: Arc<dyn KvBase> = base.into();
+        base.into()
+    } else {
+        kv::open_verified(device, cache_bytes)?
+    };
     recover_for_repair(devices, &base, superblock)?;
     raw::share_during_repair(devices, &base, superblock.size, &[])?;
     let mut changes = Overlay::default();
@@ -215,13 +218,40 @@ mod tests {
     use crate::kv::Wait;
     use crate::onode::{INLINE_SIZE, parse_chunk_key};
     use crate::patch::{LARGE_ATTRIBUTE, base_key};
-    use crate::sim::SimDisk;
+    use crate::redb_base::RedbBase;
+    use crate::sim::{CrashLoss, SimDisk};
     use crate::space::Counts;
     use crate::store::Store;
 
     fn superblock() -> Superblock {
         let uuid = Uuid::from_random([9; 16]);
         Superblock { uuid, size: 16 << 20, wal_ring: 1 << 20, log_tag: None, meta: [].into() }
+    }
+
+    #[test]
+    fn a_page_of_an_older_store_that_changes_after_fsck_gets_no_valid_checksum_from_the_repair() {
+        let (disk, superblock) = (SimDisk::new(), superblock());
+        Store::open_devices(disk.devices(), Options::default(), "sim", &superblock).unwrap().close().unwrap();
+        let mark = kv::open(disk.devices().kv, 0).unwrap().mark().unwrap();
+        let mut rows = Overlay::default();
+        (0..200).for_each(|id| rows.set(Table::Omap, &key::numbered(id, b"key"), Some(&[7; 100])));
+        disk.kv.set_len(0).unwrap();
+        RedbBase::open(disk.kv.clone(), 0).unwrap().apply(&rows, mark).unwrap();
+        let stray: Vec<Finding> =
+            (0..200).step_by(10).map(|id| Finding(String::new(), Remedy::DropStray(Table::Omap, id))).collect();
+        let mut refused = 0;
+        for page in 2..40 {
+            let hurt = disk.crash(CrashLoss::None, &mut |_| 0);
+            hurt.kv.misdirect_write(page - 1, page);
+            let Ok(()) = apply(&hurt.devices(), &superblock, &stray) else {
+                refused += 1;
+                continue;
+            };
+            let base = kv::open_verified(hurt.kv.clone(), 0).unwrap();
+            let has = |id: &u64| base.get(Table::Omap, &key::numbered(*id, b"key"), Wait::Yes).unwrap().is_some();
+            assert_eq!((0..200).filter(has).count(), 180, "page {page}");
+        }
+        assert!(refused > 5, "{refused}");
     }
 
     #[test]
