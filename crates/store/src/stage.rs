@@ -177,8 +177,7 @@ impl<'a> Stage<'a> {
         let done = match task {
             Task::Apply(txn, packed, effort) => {
                 stage.effort = effort;
-                let applied = txn.ops.iter().enumerate().try_for_each(|(i, op)| stage.apply(op, packed.get(&i)));
-                applied.and_then(|()| stage.unpack_cloned_parts())
+                stage.apply_all(&txn.ops, packed).and_then(|()| stage.unpack_cloned_parts())
             }
             Task::Defragment(scattered) => stage.move_blocks(scattered),
         };
@@ -190,6 +189,25 @@ impl<'a> Stage<'a> {
         }
         let Self { colls, logged, direct, chunks, .. } = stage;
         Ok(Staged { colls, logged, direct, chunks })
+    }
+
+    fn apply_all(&mut self, ops: &'a [TxOp], packed: &PackedWrites) -> Result<()> {
+        let removes_more_attrs = |a: &TxOp, b: &TxOp| match (a, b) {
+            (TxOp::RmAttr { coll, oid, .. }, TxOp::RmAttr { coll: c, oid: o, .. }) => (coll, oid) == (c, o),
+            _ => false,
+        };
+        let mut at = 0;
+        for group in ops.chunk_by(removes_more_attrs) {
+            match group {
+                [TxOp::RmAttr { coll, oid, .. }, _, ..] => self.edit_if_exists(*coll, oid, |stage, onode| {
+                    stage.remove_attrs(onode, group);
+                    Ok(())
+                })?,
+                _ => self.apply(&group[0], packed.get(&at))?,
+            }
+            at += group.len();
+        }
+        Ok(())
     }
 
     fn apply(&mut self, op: &'a TxOp, packed: Option<&Packed>) -> Result<()> {

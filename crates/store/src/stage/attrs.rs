@@ -1,10 +1,11 @@
 //! Attributes, of which large ones have a [base](crate::patch).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use denc::ByteStr;
-use os::Splice;
+use os::{Splice, TxOp};
 use sorted::SortedMap;
 
 use super::{Stage, owned};
@@ -52,6 +53,14 @@ impl Stage<'_> {
         if let Some(patch) = onode.patches.remove(name) {
             self.remove_base(&patch);
         }
+    }
+
+    /// Removes the attributes that these operations name in one pass. One at a time, each would move all that follow it.
+    pub(super) fn remove_attrs(&mut self, onode: &mut Onode, ops: &[TxOp]) {
+        let names = ops.iter().filter_map(|op| if let TxOp::RmAttr { name, .. } = op { Some(name) } else { None });
+        let names: BTreeSet<&ByteStr> = names.collect();
+        onode.attrs.retain(|name, _| !names.contains(name));
+        names.into_iter().filter_map(|name| onode.patches.remove(name)).for_each(|patch| self.remove_base(&patch));
     }
 
     pub(super) fn clear_attrs(&mut self, onode: &mut Onode) {

@@ -117,6 +117,26 @@ fn splices_change_a_large_attribute_and_store_little() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "it measures time")]
+fn removing_many_attributes_takes_about_as_long_as_setting_them() {
+    let (_disk, store, value) = with_base();
+    let name = |n: usize| format!("{n:08}").into();
+    let timed = |ops| {
+        let (txn, start) = (Transaction { ops }, std::time::Instant::now());
+        store.submit(0, &txn).unwrap();
+        start.elapsed()
+    };
+    let attrs = (0..200_000).map(|n| (name(n), Bytes::new())).collect();
+    let setting = timed(vec![TxOp::SetAttrs { coll: COLL, oid: object(0), attrs }]);
+    let remove = |name| TxOp::RmAttr { coll: COLL, oid: object(0), name };
+    let removing = timed((0..40_000).rev().map(name).map(remove).collect());
+    assert!(removing < 10 * setting + std::time::Duration::from_secs(1), "{removing:?} against {setting:?}");
+    assert_eq!((store.attrs(COLL, &object(0)).unwrap().unwrap().len(), get(&store, 0)), (160_001, Some(value)));
+    commit(&store, ["large".into(), name(50_000)].map(remove).into());
+    assert_eq!((store.attrs(COLL, &object(0)).unwrap().unwrap().len(), get(&store, 0)), (159_999, None));
+}
+
+#[test]
 fn a_refused_transaction_leaves_a_large_attribute_as_it_was() {
     let (disk, store, value) = with_base();
     for op in [set(0, &value.slice(9000..)), splice(0, 7, value.slice(7..9), "new".into())] {
