@@ -22,7 +22,7 @@ pub use compression::{Algorithm, Compression, CompressionMode, Payload, PoolComp
 pub use memstore::{ApplyError, MemStore};
 pub use read::{
     BLOCK, CompressedSpace, CompressionCounts, DeviceSpace, FasterDevices, ObjectRead, ObjectStat, OmapPage, PoolSpace,
-    ReadError, Statfs, blocks_touched, prefix_end, shareable_len,
+    ReadError, Statfs, blocks_touched, index_bytes, prefix_end, shareable_len,
 };
 pub use read_through::{ColdStore, ReadThrough};
 pub use residency::{Access, AccessKind, Residency};

@@ -64,6 +64,11 @@ pub fn shareable_len(block: u64, size: u64, other_size: u64) -> Option<u64> {
     (block < size.min(other_size) / BLOCK || size == other_size).then(|| BLOCK.min(size - block * BLOCK))
 }
 
+/// The space that a key may take besides its row, because the store's indexes repeat it. Short keys are negligible.
+pub fn index_bytes(key: &[u8]) -> usize {
+    if key.len() > 1 << 10 { key.len() } else { 0 }
+}
+
 /// The first key after all those that begin with `prefix`; `None` if there is none.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;

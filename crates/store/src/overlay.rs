@@ -45,15 +45,25 @@ impl Overlay {
         rows + self.drops.len() * size_of::<(Table, u64)>() + (self.taken.len() + self.freed.len()) * size_of::<Run>()
     }
 
-    /// The size of the rows that it sets, without those that it removes.
+    /// The most that its checkpoint writes.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.mem_bytes() as u64 + self.index_bytes()
+    }
+
+    /// The part of that for long keys in indexes.
+    pub fn index_bytes(&self) -> u64 {
+        self.rows.iter().map(|rows| rows.index_bytes() as u64).sum()
+    }
+
+    /// The space for the rows that it sets, without those that it removes.
     pub fn bytes_set(&self) -> u64 {
         self.sizes_set().sum()
     }
 
-    /// The size of each of them.
+    /// That for each of them.
     pub fn sizes_set(&self) -> impl Iterator<Item = u64> {
         let rows = Table::ALL.into_iter().flat_map(|table| self.rows(table));
-        rows.filter_map(|(key, value)| Some((key.len() + value?.len()) as u64))
+        rows.filter_map(|(key, value)| Some((key.len() + os::index_bytes(key) + value?.len()) as u64))
     }
 
     /// Removes all changes, but keeps enough memory for those of a small transaction.
@@ -163,9 +173,9 @@ impl Layers {
         self.active.merge(changes);
     }
 
-    /// Approximate memory use of the overlays. Their rows take less in a checkpoint.
-    pub fn mem_bytes(&self) -> u64 {
-        self.overlays().map(|overlay| overlay.mem_bytes() as u64).sum()
+    /// The most that the checkpoints of all overlays write.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.overlays().map(Overlay::checkpoint_bytes).sum()
     }
 
     /// Oldest first.

@@ -75,7 +75,7 @@ impl ObjectRead for Reader {
 
     fn space_for_checkpoint(&self) -> u64 {
         let state = self.shared.read_state();
-        state.layers.mem_bytes() + state.pending_free * BLOCK
+        state.layers.checkpoint_bytes() + state.pending_free * BLOCK
     }
 
     fn compression_counts(&self) -> CompressionCounts {

@@ -62,6 +62,8 @@ pub struct RowMap {
     blocks: Vec<Vec<u8>>,
     /// Their size without the free space in the last one.
     stored: usize,
+    /// The sum of [`os::index_bytes`].
+    index_bytes: usize,
     places: Vec<Place>,
     /// With the hash of each key, so that growing the table reads none of them.
     by_hash: HashTable<(u32, RowId)>,
@@ -99,13 +101,18 @@ impl RowMap {
         self.stored + self.places.len() * ROW_OVERHEAD
     }
 
+    /// What the keys may take once more in the indexes of a checkpoint.
+    pub fn index_bytes(&self) -> usize {
+        self.index_bytes
+    }
+
     /// Removes all rows. A map with one block keeps its memory.
     pub fn clear(&mut self) {
         match &mut self.blocks[..] {
             [] => {}
             [block] if block.capacity() <= BLOCK_MAX => {
                 block.clear();
-                self.stored = 0;
+                (self.stored, self.index_bytes) = (0, 0);
                 self.places.clear();
                 self.by_hash.clear();
                 self.runs = Mutex::default();
@@ -189,6 +196,7 @@ impl RowMap {
         let id = RowId::try_from(self.places.len()).expect("so many rows do not fit into memory");
         let place = self.append(key, value, 0);
         self.places.push(place);
+        self.index_bytes += os::index_bytes(key);
         self.by_hash.insert_unique(widen(hash), (hash, id), |(hash, _)| widen(*hash));
         if self.places.len().is_multiple_of(UNSORTED_MAX) {
             self.sort();

@@ -31,6 +31,7 @@ use crate::extent::Extent;
 use crate::key;
 use crate::kv::{KvError, Table, Wait};
 use crate::onode::{BLOCK, CHUNK_BLOCKS, Chunk, Onode, chunk_key};
+use crate::overlay::Overlay;
 use crate::owners::{Owners, group_key};
 use crate::pack::{Packed, PackedWrites};
 use crate::read::read_onode;
@@ -82,10 +83,16 @@ impl Staged {
 
     /// Allocates blocks for encoded changes that are too large for the log. If there is no space, the transaction is
     /// undone.
-    pub fn spill_meta(&mut self, shared: &Shared, state: &mut State, meta: &Bytes) -> Result<SpilledMeta> {
+    pub fn spill_meta(
+        &mut self,
+        shared: &Shared,
+        state: &mut State,
+        changes: &Overlay,
+        meta: &Bytes,
+    ) -> Result<SpilledMeta> {
         let blocks = (meta.len() as u64).div_ceil(BLOCK);
         // The record has 32 bits for the length.
-        let spare = shared.spare_blocks_for_spill(state).min(u64::from(u32::MAX) / BLOCK);
+        let spare = shared.spare_blocks_for_spill(state, changes).min(u64::from(u32::MAX) / BLOCK);
         let Some(runs) = (blocks <= spare).then(|| state.alloc.lock().alloc(blocks)).flatten() else {
             return Err(self.refuse(state, blocks * BLOCK, spare * BLOCK));
         };

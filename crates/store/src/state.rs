@@ -437,7 +437,7 @@ impl Shared {
     /// The reserve; more on a raw device if the rows that wait for a checkpoint would take most of it.
     fn kept_from_data(&self, state: &State) -> u64 {
         let reserve = reserve(self.size);
-        let needed = if self.devices.layout.is_raw() { state.layers.mem_bytes() + reserve / 4 } else { 0 };
+        let needed = if self.devices.layout.is_raw() { state.layers.checkpoint_bytes() + reserve / 4 } else { 0 };
         if needed <= reserve {
             return reserve;
         }
@@ -453,10 +453,12 @@ impl Shared {
 
     /// The same for spilled changes. They stay until a checkpoint has written them again as rows, which may be too large for
     /// the gaps in the metadata. Earlier ones that wait for it are among the quarantined blocks.
-    pub fn spare_blocks_for_spill(&self, state: &State) -> u64 {
+    pub fn spare_blocks_for_spill(&self, state: &State, changes: &Overlay) -> u64 {
         let spare = self.spare_blocks(state);
+        let for_indexes: u64 = state.layers.overlays().chain([changes]).map(Overlay::index_bytes).sum();
         match self.devices.layout.is_raw() {
-            true => spare.min(self.spare_blocks_keeping(state, 0).saturating_sub(state.pending_free) / 2),
+            true => spare
+                .min(self.spare_blocks_keeping(state, 0).saturating_sub(state.pending_free + for_indexes / BLOCK) / 2),
             false => spare,
         }
     }
@@ -468,12 +470,12 @@ impl Shared {
     /// Their size, and how much would fit.
     pub fn check_room_for_rows(&self, state: &State, changes: &Overlay) -> Result<(), (u64, u64)> {
         let Layout::Raw(segments) = &self.devices.layout else { return Ok(()) };
-        let bytes = if (changes.mem_bytes() as u64) < ROWS_CHECKED_MIN { 0 } else { changes.bytes_set() };
+        let bytes = if changes.checkpoint_bytes() < ROWS_CHECKED_MIN { 0 } else { changes.bytes_set() };
         if bytes < ROWS_CHECKED_MIN {
             return Ok(());
         }
         // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
-        let kept = state.layers.mem_bytes() + (4 * bytes).min(reserve(self.size) / 2);
+        let kept = state.layers.checkpoint_bytes() + (4 * bytes).min(reserve(self.size) / 2);
         // Merges need some space, and the OSD cannot start without writing maps.
         let mut room = segments.room_keeping(reserve(self.size) / 4);
         if room < kept + bytes {
@@ -488,7 +490,7 @@ impl Shared {
     /// have to wait for that checkpoint instead.
     pub fn is_checkpoint_urgent(&self) -> bool {
         let state = self.read_state();
-        let (waiting, used) = (state.layers.mem_bytes(), state.alloc.lock().used_by_data() * BLOCK);
+        let (waiting, used) = (state.layers.checkpoint_bytes(), state.alloc.lock().used_by_data() * BLOCK);
         drop(state);
         let room = || match &self.devices.layout {
             Layout::Raw(segments) if segments.is_fragmented() => 0,

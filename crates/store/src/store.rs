@@ -500,7 +500,8 @@ impl Store {
                 // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
                 let state = shared.read_state();
                 // On a raw device, rows that wait for a checkpoint count with more than they will take.
-                let may_gain = state.pending_free > 0 || shared.devices.layout.is_raw() && state.layers.mem_bytes() > 0;
+                let may_gain =
+                    state.pending_free > 0 || shared.devices.layout.is_raw() && state.layers.checkpoint_bytes() > 0;
                 drop(state);
                 if may_gain {
                     reclaim(&|| false)?;
@@ -552,7 +553,7 @@ impl Store {
         let meta = changes.encode(state.next_id);
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {
-                let spilled = staged.spill_meta(shared, state, &meta)?;
+                let spilled = staged.spill_meta(shared, state, &changes.overlay, &meta)?;
                 changes.overlay.freed.extend(&spilled.runs);
                 Meta::Spilled(spilled)
             }

@@ -5,6 +5,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use super::cache::BlockCache;
+use super::cells::CELL;
 use super::merge::Merge;
 use super::segment::{Reading, tree_key};
 use super::storage::Storage;
@@ -26,6 +27,8 @@ pub struct Dropped<'a> {
     rows: Option<(Merge<'a>, Vec<u8>)>,
     /// How much space is left to mark them as removed.
     room: usize,
+    /// How much of it is certain to take keys that may be too large for gaps.
+    room_for_large: usize,
 }
 
 impl<'a> Dropped<'a> {
@@ -37,7 +40,7 @@ impl<'a> Dropped<'a> {
         ids: impl IntoIterator<Item = u64>,
     ) -> Self {
         let ids = BTreeSet::from_iter(ids).into_iter().peekable();
-        Self { storage, cache, before, table, ids, rows: None, room: usize::MAX }
+        Self { storage, cache, before, table, ids, rows: None, room: usize::MAX, room_for_large: usize::MAX }
     }
 
     /// Ends early if it would take more bytes than these to mark the remaining keys as removed. That is only possible for
@@ -46,6 +49,11 @@ impl<'a> Dropped<'a> {
         if self.table == Table::Omap {
             self.room = self.room.min(bytes);
         }
+    }
+
+    /// The same for keys that are larger than a cell.
+    pub fn limit_large_to(&mut self, bytes: usize) {
+        self.room_for_large = bytes;
     }
 
     /// Must not be called again after it has returned `None`.
@@ -61,8 +69,13 @@ impl<'a> Dropped<'a> {
             };
             while rows.next()? && rows.key() < end.as_slice() {
                 if rows.value().is_some() {
-                    let Some(room) = self.room.checked_sub(rows.key().len() + ROW_OVERHEAD) else { return Ok(None) };
-                    self.room = room;
+                    let bytes = rows.key().len() + os::index_bytes(rows.key()) + ROW_OVERHEAD;
+                    let large = if rows.key().len() > CELL as usize { bytes } else { 0 };
+                    if bytes > self.room || large > self.room_for_large {
+                        return Ok(None);
+                    }
+                    self.room -= bytes;
+                    self.room_for_large -= large;
                     return Ok(Some(rows.key().to_vec()));
                 }
             }

@@ -27,6 +27,10 @@ impl IndexBuilder {
         self.key_bytes += key.len();
     }
 
+    pub fn block_count(&self) -> usize {
+        self.blocks.len()
+    }
+
     /// What [`Self::encode`] would add to the filter after one more block, with a key of this length.
     pub fn len_with(&self, key_len: usize) -> usize {
         8 + 16 * (self.blocks.len() + 1) + self.key_bytes + key_len

@@ -23,6 +23,7 @@ mod copy;
 mod dropped;
 mod filter;
 mod index;
+mod long_keys;
 mod merge;
 mod room;
 mod run_builder;
@@ -181,7 +182,7 @@ impl TreeBase {
     pub fn open(device: Arc<dyn BlockDevice>, cache_bytes: usize) -> Result<Self, KvError> {
         let mut cells = Cells::default();
         cells.claim(Blob { cell: 0, len: CELL });
-        let (version, manifest) = match device.len() {
+        let (mut version, manifest) = match device.len() {
             0 => (Version::default(), None),
             _ => Self::load(&*device).map(|(version, manifest)| (version, Some(manifest)))?,
         };
@@ -197,9 +198,10 @@ impl TreeBase {
                 return Err(damaged("two parts of it are in the same place"));
             }
         }
+        let storage = Arc::new(Storage::new(device, index_bytes_max(cache_bytes)));
+        version.read_long_keys(&storage);
         let durable = Arc::new(version);
         let visible = RwLock::new(Arc::new(View::of(durable.clone())));
-        let storage = Arc::new(Storage::new(device, index_bytes_max(cache_bytes)));
         let writer = Writer::new(storage.clone(), cells, durable, manifest);
         let cache = BlockCache::new(cache_bytes);
         let mut base = Self {
@@ -299,6 +301,7 @@ impl KvBase for TreeBase {
         }
         let (from, to) = (tree_key(table, from), tree_key(table, to));
         let version = self.visible().version.clone();
+        version.check_readable(&from, &to).inspect_err(|e| self.note_damage(e))?;
         let merge = Merge::range(&self.storage, Reading::Blocks(&self.cache, wait), version.clone(), &from, &to);
         let merge = merge.inspect_err(|e| self.note_damage(e))?;
         Ok(Box::new(Range { merge, version, to }.inspect(|row| _ = row.as_ref().inspect_err(|e| self.note_damage(e)))))
@@ -410,6 +413,7 @@ impl KvBase for TreeBase {
     /// Reads all rows.
     fn check(&mut self) -> Result<bool, KvError> {
         let version = self.visible().version.clone();
+        version.check_all_readable()?;
         for run in 0..version.runs.len() {
             let mut rows = Merge::new(&self.storage, version.clone(), run..run + 1)?;
             while rows.next()? {}

@@ -14,8 +14,8 @@ const PLENTY: u64 = 1 << 30;
 const GAPS_FIRST_BELOW: u64 = 64 << 20;
 /// … of at least this size.
 const GAP_MIN: u64 = 4 * CELL;
-/// What a commit's segments may add to the manifest.
-const MANIFEST_GROWTH: u64 = CELL / 2;
+/// What the rest of a commit may add to the manifest.
+const MANIFEST_MARGIN: u64 = CELL / 2;
 /// A merge frees a segment only when it has copied all of it, so it may need space for one of each run, and then some.
 const SEGMENTS_PER_RESERVE: u64 = 16;
 
@@ -54,9 +54,14 @@ impl Writer {
         self.room_to_merge().min(self.room_in_one_piece(room).max(for_any_image / 2) as usize)
     }
 
+    /// Whether a blob of this size would leave space for the manifest.
+    pub fn has_room_for(&self, len: u64) -> bool {
+        self.storage.device().room_to_grow().is_none_or(|room| len <= self.room_in_one_piece(room))
+    }
+
     /// The size of the largest blob that would leave space for the manifest, if the device can grow by `room`.
     fn room_in_one_piece(&self, room: u64) -> u64 {
-        let manifest = self.manifest.map_or(0, |(blob, _)| blob.len) + self.new_usage_bytes + MANIFEST_GROWTH;
+        let manifest = self.manifest.map_or(0, |(blob, _)| blob.len) + self.manifest_growth + MANIFEST_MARGIN;
         let two_largest = |(first, second): (u64, u64), piece: u64| (first.max(piece), second.max(first.min(piece)));
         let (largest, second) = self.free_pieces(room).fold((0, 0), two_largest);
         if second >= manifest { largest } else { largest.saturating_sub(manifest.next_multiple_of(CELL)) }

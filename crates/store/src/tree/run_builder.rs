@@ -1,8 +1,7 @@
 //! Writes rows to as many segments as they need. On a full device, each ends before it is too large for the gaps.
 
-use std::sync::Arc;
-
 use super::cells::CELL;
+use super::long_keys::in_manifest;
 use super::room::MERGE_MIN;
 use super::segment::{Builder, Segment};
 use super::version::{Older, Run, Slice};
@@ -88,7 +87,8 @@ impl RunBuilder {
     fn end_segment(&mut self, writer: &mut Writer) -> Result<(), KvError> {
         if !self.segment.is_empty() {
             let (blob, described) = self.segment.finish(|bytes| writer.write(bytes))?;
-            self.run.slices.push(Slice { segment: Arc::new(Segment::new(blob, described)), after: None });
+            writer.manifest_growth += in_manifest(&described.last, described.last_place).len() as u64;
+            self.run.slices.push(Slice::whole(Segment::new(blob, described)));
             let room = writer.room_to_merge();
             self.room_left = Some(if room >= MERGE_MIN { room } else { 0 });
             self.len_max = 0;

@@ -20,6 +20,7 @@ use super::cache::{BlockCache, Place};
 use super::cells::Blob;
 use super::filter::{Filter, KeyHash, Probe};
 use super::index::{Index, IndexBuilder, StoredBlock};
+use super::long_keys::is_long;
 use super::storage::Storage;
 use crate::crc::crc32c;
 use crate::key::common_len;
@@ -74,6 +75,7 @@ fn take_number(from: &[u8], at: &mut usize) -> Option<usize> {
 pub struct Builder {
     out: Vec<u8>,
     last: Vec<u8>,
+    last_place: RowPlace,
     hashes: Vec<KeyHash>,
     counts: Counts,
     block_start: usize,
@@ -157,6 +159,7 @@ impl Builder {
                 self.out.extend_from_slice(packed);
             }
         }
+        self.last_place = RowPlace { block: self.index.block_count() as u32, end: plain as u32 };
         self.index.push(&self.block_key, self.out.len() as u32, crc32c(&self.out[self.block_start..]), plain_len);
         self.block_start = self.out.len();
     }
@@ -180,7 +183,8 @@ impl Builder {
         }
         let tail = std::mem::take(&mut self.index).encode(&Filter::new(&self.hashes));
         let (bytes, counts) = (self.out.len() as u32, self.counts);
-        let described = Description { bytes, counts, tail_crc: crc32c(&tail), last: self.last.as_slice().into() };
+        let (last, last_place) = (self.last.as_slice().into(), is_long(&self.last).then_some(self.last_place));
+        let described = Description { bytes, counts, tail_crc: crc32c(&tail), last, last_place };
         self.out.extend_from_slice(&tail);
         let written = write(&self.out)?;
         self.out.clear();
@@ -207,6 +211,17 @@ pub struct Description {
     pub counts: Counts,
     pub tail_crc: u32,
     pub last: Arc<[u8]>,
+    /// The row with that key, if the manifest has only its beginning.
+    pub last_place: Option<RowPlace>,
+}
+
+/// Where a row is in its segment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RowPlace {
+    /// The number of its block, …
+    pub block: u32,
+    /// … and where it ends there, before compression.
+    pub end: u32,
 }
 
 /// A segment on the device.
@@ -317,6 +332,18 @@ impl Segment {
     /// The bytes of the blocks before the one that would have the key.
     pub fn bytes_before(self: &Arc<Self>, storage: &Storage, key: &[u8]) -> Result<u32, KvError> {
         self.with_index(storage, Wait::Yes, |index| index.block(index.block_with(key)).map_or(0, |b| b.place.start))
+    }
+
+    pub fn key_at(self: &Arc<Self>, storage: &Storage, place: RowPlace) -> Result<Arc<[u8]>, KvError> {
+        let no_row = || damaged("a row", self.blob);
+        let block =
+            self.with_index(storage, Wait::Yes, |index| index.block(place.block as usize))?.ok_or_else(no_row)?;
+        let stored = self.read(storage, block.place.clone(), block.crc, Wait::Yes)?;
+        let mut rows = BlockRows::new(self.plain(&block, stored.into())?);
+        while rows.at != place.end as usize {
+            rows.next().filter(|has_row| *has_row).ok_or_else(no_row)?;
+        }
+        Ok(rows.key.into())
     }
 
     /// Whether it may have the key, or rows of the object or omap number.
@@ -493,6 +520,11 @@ impl Cursor {
 
     pub fn value(&self) -> Option<&[u8]> {
         self.rows.value()
+    }
+
+    /// Where the present row is.
+    pub fn place(&self) -> RowPlace {
+        RowPlace { block: self.block as u32 - 1, end: self.rows.at as u32 }
     }
 
     /// `false` at the end.

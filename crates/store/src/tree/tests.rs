@@ -444,6 +444,68 @@ fn on_a_nearly_full_disk_gaps_are_filled_before_the_tree_grows() {
 }
 
 #[test]
+fn segments_that_move_into_gaps_leave_one_for_the_manifest() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    // Two cells stay free, between the manifest and the segments.
+    base.lock().cells.alloc(2 * CELL);
+    for overlay in [random_rows(&mut rng, &mut model, 30, 1000), Overlay::default()] {
+        base.apply(&overlay, Mark::first()).unwrap();
+        base.refresh().unwrap();
+    }
+    let len_max = base.visible().version.blobs().map(Blob::end).max().unwrap().next_multiple_of(CELL);
+    disk.kv.set_len(len_max).unwrap();
+    let base = TreeBase::open(Arc::new(Contested { below: disk.kv.clone(), len_max, len_before: 0 }), 10_000).unwrap();
+    while base.tidy(Some(0)).unwrap() {
+        base.refresh().unwrap();
+    }
+    assert!(rows(&base) == model && disk.kv.len() < len_max);
+}
+
+#[test]
+fn the_manifest_stays_small_however_long_the_keys_are() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(4), Model::new());
+    let mut merges_seen = 0;
+    for _ in 0..40 {
+        let (base, mut overlay) = (TreeBase::open(disk.kv.clone(), 10_000).unwrap(), Overlay::default());
+        agrees(&base, &model, &mut rng);
+        for n in std::iter::repeat_with(|| rng.below(900)).take(20) {
+            let key = [&[0; 1000][..], &n.to_be_bytes()].concat();
+            overlay.set(Table::Object, &key, Some(&[]));
+            model.insert((Table::Object, key), Bytes::new());
+        }
+        base.apply(&overlay, Mark::first()).unwrap();
+        let writer = base.lock();
+        assert!(writer.manifest.unwrap().0.len < 200 + 120 * writer.durable.blobs().count() as u64);
+        merges_seen += u32::from(writer.durable.is_merging());
+    }
+    assert!(merges_seen > 0);
+}
+
+#[test]
+fn an_unreadable_long_key_fails_the_reads_of_its_omap_and_no_others() {
+    let (disk, mut overlay) = (SimDisk::new(), Overlay::default());
+    let key = |id: u64, n: u64| [&id.to_be_bytes()[..], &[0; 1000], &n.to_be_bytes()].concat();
+    (0..3).for_each(|id| (0..30).for_each(|n| overlay.set(Table::Omap, &key(id, n), Some(&[]))));
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    base.apply(&overlay, Mark::first()).unwrap();
+    let segment = base.lock().durable.runs[0].slices[7].segment.clone();
+    let in_last_row = u64::from(segment.blob.cell) * CELL + u64::from(segment.described.bytes) - 1;
+    disk.kv.flip_bits(in_last_row, 1);
+
+    let mut base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    // The rest of the key must not be forgotten just because it was unreadable once.
+    disk.kv.flip_bits(in_last_row, 1);
+    assert!(base.apply(&overlay, Mark::first()).is_err() && base.check().is_err());
+    let count = |id: u64| base.range(Table::Omap, &id.to_be_bytes(), &key(id, 99), Wait::Yes).map(Iterator::count).ok();
+    assert_eq!([0, 1, 2].map(count), [Some(30), None, Some(30)]);
+    assert!((0..3).all(|id| {
+        (0..30).all(|n| base.get(Table::Omap, &key(id, n), Wait::Yes).is_ok_and(|row| row.is_some()) == (id != 1))
+    }));
+    assert_eq!(rows(&TreeBase::open(disk.kv.clone(), 10_000).unwrap()).len(), 90);
+}
+
+#[test]
 fn a_merge_waits_if_its_next_row_fits_into_no_gap() {
     let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
     let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();

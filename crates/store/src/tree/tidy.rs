@@ -109,12 +109,15 @@ impl Writer {
         blobs.sort_unstable_by_key(|blob| blob.cell);
         let mut moved = 0;
         while let Some(blob) = blobs.pop().filter(|blob| self.cells.find(blob.len).cell < blob.cell) {
-            moved += blob.len;
             // Each commit writes a new manifest, into the first gap that is left.
             if Some(blob) == manifest {
+                return Ok(true);
+            }
+            if !self.has_room_for(blob.len) {
                 break;
             }
             self.move_blob(version, blob)?;
+            moved += blob.len;
             if moved >= STEP_BYTES as u64 {
                 break;
             }

@@ -17,7 +17,8 @@ use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use super::cache::BlockCache;
 use super::cells::Blob;
 use super::filter::Probe;
-use super::segment::{Counts, Description, Segment, tree_key};
+use super::long_keys::in_manifest;
+use super::segment::{Counts, Description, RowPlace, Segment, tree_key};
 use super::storage::Storage;
 use super::usage::Usage;
 use crate::key::parse_numbered;
@@ -39,9 +40,15 @@ pub struct Slice {
     pub segment: Arc<Segment>,
     /// Rows up to this key have been merged into another run.
     pub after: Option<Arc<[u8]>>,
+    /// The row with that key, if the manifest has only its beginning.
+    pub after_place: Option<RowPlace>,
 }
 
 impl Slice {
+    pub fn whole(segment: Segment) -> Self {
+        Self { segment: Arc::new(segment), after: None, after_place: None }
+    }
+
     /// Whether a key that lies in the segment's range counts.
     pub fn has(&self, key: &[u8]) -> bool {
         self.after.as_ref().is_none_or(|after| **after < *key)
@@ -95,13 +102,13 @@ impl Run {
     }
 
     /// Removes the rows up to `key`, which have been merged; returns the segments that are not needed any more.
-    pub fn remove_merged(&mut self, key: &Arc<[u8]>) -> Vec<Slice> {
+    pub fn remove_merged(&mut self, storage: &Storage, key: &Arc<[u8]>) -> Result<Vec<Slice>, KvError> {
         let whole = self.slices.partition_point(|s| s.segment.described.last <= *key);
         let gone = self.slices.drain(..whole).collect();
         if let Some(first) = self.slices.first_mut() {
-            first.after = Some(key.clone());
+            first.mark_merged(storage, key)?;
         }
-        gone
+        Ok(gone)
     }
 }
 
@@ -114,6 +121,9 @@ pub struct Version {
     pub usage: Usage,
     /// The numbers of omaps that were dropped without marking each of their rows as removed. Merges leave these rows out.
     pub dropped: BTreeSet<u64>,
+    /// The beginnings of long keys that could not be read. Among keys that begin so, the bounds of slices are unknown. It is
+    /// not stored.
+    pub unreadable: Vec<Arc<[u8]>>,
 }
 
 impl Version {
@@ -247,6 +257,7 @@ impl View {
     }
 
     pub fn get(&self, storage: &Storage, cache: &BlockCache, key: &[u8], wait: Wait) -> Result<Option<Bytes>, KvError> {
+        self.version.check_readable(key, key)?;
         let (probe, start) = (Probe::of(key), start_of(key));
         for first in (0..self.lasts.len()).step_by(PROBED_TOGETHER) {
             let segments: [_; PROBED_TOGETHER] = std::array::from_fn(|i| self.segment_for(first + i, key, start));
@@ -317,11 +328,37 @@ const FORMAT: u8 = 1;
 const FORMAT_WITH_DROPPED: u8 = 2;
 /// [`Usage::further_parts`] follow that. Only used if there are any.
 const FORMAT_WITH_PARTS: u8 = 3;
+/// Shortens [long keys](super::long_keys). Only used if there are any.
+const FORMAT_WITH_PLACES: u8 = 4;
+
+/// What a manifest has about each slice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SliceLayout {
+    /// The first stores of format 4 do not have the numbers of rows.
+    Uncounted,
+    Counted,
+    /// The places of its two keys follow them.
+    WithPlaces,
+}
+
+impl Encode for RowPlace {
+    fn encode(&self, e: &mut Encoder) {
+        e.u32(self.block);
+        e.u32(self.end);
+    }
+}
+
+impl Decode for RowPlace {
+    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+        Ok(Self { block: d.u32()?, end: d.u32()? })
+    }
+}
 
 impl Encode for Version {
     fn encode(&self, e: &mut Encoder) {
         let parts = self.usage.further_parts();
         let format = match (parts.len(), self.dropped.len()) {
+            _ if self.has_long_keys() => FORMAT_WITH_PLACES,
             (0, 0) => FORMAT,
             (0, _) => FORMAT_WITH_DROPPED,
             _ => FORMAT_WITH_PARTS,
@@ -344,13 +381,17 @@ impl Encode for Version {
         for run in &self.runs {
             e.u8(run.phase as u8);
             e.u32(run.slices.len() as u32);
-            for Slice { segment, after } in &run.slices {
-                let Description { bytes, counts: Counts { rows, removed }, tail_crc, last } = &segment.described;
+            for Slice { segment, after, after_place } in &run.slices {
+                let Description { bytes, counts: Counts { rows, removed }, tail_crc, last, last_place } =
+                    &segment.described;
                 e.put(&segment.blob);
                 [bytes, rows, removed, tail_crc].into_iter().for_each(|n| e.u32(*n));
-                e.blob(last);
+                e.blob(in_manifest(last, *last_place));
                 // No key is empty.
-                e.blob(after.as_deref().unwrap_or_default());
+                e.blob(in_manifest(after.as_deref().unwrap_or_default(), *after_place));
+                if format >= FORMAT_WITH_PLACES {
+                    e.put(&(*last_place, *after_place));
+                }
             }
         }
         e.put(&self.usage);
@@ -361,34 +402,37 @@ impl Decode for Version {
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         match d.u8()? {
             FORMAT => {}
-            format @ (FORMAT_WITH_DROPPED | FORMAT_WITH_PARTS) => {
+            format @ FORMAT_WITH_DROPPED..=FORMAT_WITH_PLACES => {
                 let dropped = (0..d.count(8)?).map(|_| d.u64()).collect::<Result<_, _>>()?;
-                let n = if format == FORMAT_WITH_PARTS { d.count(13)? } else { 0 };
+                let n = if format >= FORMAT_WITH_PARTS { d.count(13)? } else { 0 };
                 let parts = (0..n).map(|_| Ok((d.u64()?, d.get()?))).collect::<Result<Vec<_>, DecodeError>>()?;
-                let mut version = Self { dropped, ..decode_version(d, true)? };
+                let layout = if format == FORMAT_WITH_PLACES { SliceLayout::WithPlaces } else { SliceLayout::Counted };
+                let mut version = Self { dropped, ..decode_version(d, layout)? };
                 parts.into_iter().try_for_each(|(first, part)| version.usage.push_part(first, part))?;
                 return Ok(version);
             }
-            compat => return Err(DecodeError::TooNew { what: "metadata tree", compat, known: FORMAT_WITH_PARTS }),
+            compat => {
+                return Err(DecodeError::TooNew { what: "metadata tree", compat, known: FORMAT_WITH_PLACES });
+            }
         }
         let mut early = d.clone();
-        decode_version(d, true).or_else(|e| {
-            let version = decode_version(&mut early, false).map_err(|_| e)?;
+        decode_version(d, SliceLayout::Counted).or_else(|e| {
+            let version = decode_version(&mut early, SliceLayout::Uncounted).map_err(|_| e)?;
             *d = early;
             Ok(version)
         })
     }
 }
 
-/// The first stores of format 4 do not have the numbers of rows (`is_counted`).
-fn decode_version(d: &mut Decoder, is_counted: bool) -> Result<Version, DecodeError> {
+fn decode_version(d: &mut Decoder, layout: SliceLayout) -> Result<Version, DecodeError> {
     let number = d.u64()?;
     let mark = Mark { wal_pos: d.u64()?, wal_txn: d.u64()?, applied_txn: d.u64()?, next_id: d.u64()? };
-    let runs = (0..d.count(5)?).map(|_| decode_run(d, is_counted)).collect::<Result<_, _>>()?;
-    Ok(Version { number, mark, runs, usage: d.get()?, dropped: BTreeSet::new() })
+    let runs = (0..d.count(5)?).map(|_| decode_run(d, layout)).collect::<Result<_, _>>()?;
+    Ok(Version { number, mark, runs, usage: d.get()?, ..Version::default() })
 }
 
-fn decode_run(d: &mut Decoder, is_counted: bool) -> Result<Run, DecodeError> {
+fn decode_run(d: &mut Decoder, layout: SliceLayout) -> Result<Run, DecodeError> {
+    let is_counted = layout != SliceLayout::Uncounted;
     let phase = match d.u8()? {
         0 => Phase::Complete,
         1 => Phase::Merging,
@@ -400,13 +444,15 @@ fn decode_run(d: &mut Decoder, is_counted: bool) -> Result<Run, DecodeError> {
         let (blob, bytes) = (d.get()?, d.u32()?);
         // Runs whose rows were not counted are merged at the first opportunity, and then they are.
         let counts = if is_counted { Counts { rows: d.u32()?, removed: d.u32()? } } else { Counts::default() };
-        let described = Description { bytes, counts, tail_crc: d.u32()?, last: d.blob()?.to_vec().into() };
-        if described.last.is_empty() {
+        let (tail_crc, last) = (d.u32()?, d.blob()?);
+        if last.is_empty() {
             return Err(DecodeError::Invalid { what: "length of a segment's last key", value: 0 });
         }
         let after = d.blob()?;
         let after = (!after.is_empty()).then(|| after.to_vec().into());
-        Ok(Slice { segment: Arc::new(Segment::new(blob, described)), after })
+        let (last_place, after_place) = if layout == SliceLayout::WithPlaces { d.get()? } else { (None, None) };
+        let described = Description { bytes, counts, tail_crc, last: last.to_vec().into(), last_place };
+        Ok(Slice { segment: Arc::new(Segment::new(blob, described)), after, after_place })
     };
     Ok(Run { phase, slices: (0..n).map(slice).collect::<Result<_, DecodeError>>()?, removes_large: 0 })
 }
@@ -419,9 +465,10 @@ mod tests {
     fn version(sizes: &[u32]) -> Version {
         let run = |size: &u32| {
             let bytes = size * SMALL as u32 / 10;
-            let described = Description { bytes, counts: Counts::default(), tail_crc: 0, last: (*b"key").into() };
-            let segment = Arc::new(Segment::new(Blob { cell: 1, len: bytes.into() }, described));
-            Run { slices: vec![Slice { segment, after: None }], ..Run::default() }
+            let described =
+                Description { bytes, counts: Counts::default(), tail_crc: 0, last: (*b"key").into(), last_place: None };
+            let segment = Segment::new(Blob { cell: 1, len: bytes.into() }, described);
+            Run { slices: vec![Slice::whole(segment)], ..Run::default() }
         };
         Version { runs: sizes.iter().map(run).collect(), ..Version::default() }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::cache::BlockCache;
 use super::cells::{Blob, CELL, Cells};
 use super::dropped::Dropped;
+use super::long_keys::KEY_MAX;
 use super::merge::Merge;
 use super::run_builder::RunBuilder;
 use super::segment::{SEGMENT_BYTES, Segment};
@@ -43,8 +44,8 @@ pub struct Writer {
     pub durable: Arc<Version>,
     /// Where its manifest is, and the checksum.
     pub manifest: Option<(Blob, u32)>,
-    /// By how much the next one has more changes of the blocks in use.
-    pub new_usage_bytes: u64,
+    /// What the next one has besides: changes of the blocks in use, and keys.
+    pub manifest_growth: u64,
     /// Segments that the last commit does not have any more. Readers may.
     pub retired: Vec<Arc<Segment>>,
     /// Other space that it does not need.
@@ -72,7 +73,7 @@ impl Writer {
             unsynced: 0,
             durable,
             manifest,
-            new_usage_bytes: 0,
+            manifest_growth: 0,
             retired: Vec::new(),
             free: Vec::new(),
             unmerged,
@@ -121,7 +122,7 @@ impl Writer {
     pub fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
         let mut next = Version { mark, ..Version::clone(&self.durable) };
         next.usage.add(changes);
-        self.new_usage_bytes = next.usage.bytes_of_changes().saturating_sub(self.durable.usage.bytes_of_changes());
+        self.manifest_growth = next.usage.bytes_of_changes().saturating_sub(self.durable.usage.bytes_of_changes());
         let added = self.run_of(changes, &mut next.dropped)?;
         // What is removed counts with its size, or a device that was full of metadata would stay full when all of it was
         // removed: only merges give the space back, and nothing would continue them.
@@ -158,6 +159,8 @@ impl Writer {
             left_out.extend(large_omaps);
             let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, others);
             dropped.limit_to(self.room_to_merge() / 2);
+            let at_end = storage.device().room_to_grow().unwrap_or(u64::MAX);
+            dropped.limit_large_to((at_end.saturating_sub(changes.checkpoint_bytes()) / 2) as usize);
             let mut gone = dropped.next()?;
             for (row, value) in changes.sorted_rows(table) {
                 key.clear();
@@ -218,6 +221,8 @@ impl Writer {
     fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<Option<usize>, KvError> {
         let before = version.runs[..growing].iter().rposition(|run| run.phase != Phase::Merging);
         let first = before.map_or(0, |i| i + 1);
+        // Each run records how far it has been merged.
+        self.manifest_growth += ((growing - first) * KEY_MAX) as u64;
         let (storage, current) = (self.storage.clone(), Arc::new(version.clone()));
         let mut older = Older::new(&storage, current.clone(), growing + 1);
         let mut rows = Merge::new(&storage, current.clone(), first..growing)?;
@@ -266,7 +271,7 @@ impl Writer {
         }
         let last = last.into();
         for (i, mut run) in inputs.into_iter().enumerate() {
-            self.retire(run.remove_merged(&last).into_iter());
+            self.retire(run.remove_merged(&storage, &last)?.into_iter());
             version.runs.insert(first + i, run);
         }
         Ok(Some(first))
@@ -284,11 +289,15 @@ impl Writer {
     }
 
     pub fn commit(&mut self, mut version: Version) -> Result<(), KvError> {
+        // Otherwise the commit is only in memory, for an export.
+        if self.reads_old_rows {
+            version.check_all_readable()?;
+        }
         version.number = self.durable.number + 1;
         let manifest = denc::to_bytes(&version, 0);
         let blob = self.write(&manifest)?;
         self.storage.device().sync().map_err(unwritable)?;
-        (self.unsynced, self.new_usage_bytes) = (0, 0);
+        (self.unsynced, self.manifest_growth) = (0, 0);
         self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
         self.durable = Arc::new(version);
         self.write_header()

@@ -235,6 +235,54 @@ fn a_large_change_is_refused_if_its_checkpoint_would_not_fit() {
     }
 }
 
+/// The index of a segment repeats keys that differ only at their ends.
+#[test]
+fn long_keys_are_refused_if_their_checkpoint_would_not_fit() {
+    let mut rng = Rng(3);
+    let noise: Bytes = (0..MIB).map(|_| rng.next() as u8).collect();
+    for (key_len, value_len) in [(noise.len(), 0), (16_000, 0), (4000, 4200)] {
+        let disk = SimDisk::raw(SIZE, 64 * MIB, &[]);
+        let store = open(&disk);
+        store.submit(0, &first_txn()).unwrap();
+        for n in (1000..).take_while(|_| store.statfs().available > 16 * MIB) {
+            run(&store, write(object(n), 1 << 20));
+        }
+        let fits = |i: &usize| {
+            let row = |j: usize| ([&noise[..key_len], &[*i as u8, j as u8]].concat().into(), noise.slice(..value_len));
+            let keys = (0..noise.len() / (key_len + value_len)).map(row).collect();
+            store.submit(0, &Transaction { ops: vec![TxOp::OmapSet { coll: COLL, oid: object(0), keys }] }).is_ok()
+        };
+        let accepted = (0..20).take_while(fits).count();
+        store.close().unwrap();
+        check(&disk);
+        assert!((4..16).contains(&accepted), "{accepted} MiB");
+    }
+}
+
+#[test]
+fn their_removal_is_refused_too() {
+    let mut rng = Rng(3);
+    let noise: Vec<u8> = (0..16_000).map(|_| rng.next() as u8).collect();
+    let accepted = [26, 48].map(|available| {
+        let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
+        let store = open(&disk);
+        store.submit(0, &first_txn()).unwrap();
+        let keys = (0..800_u16).map(|n| ([&noise[..], &n.to_be_bytes()].concat().into(), Bytes::new())).collect();
+        run(&store, TxOp::OmapSet { coll: COLL, oid: object(0), keys });
+        store.close().unwrap();
+        let store = open(&disk);
+        for n in (1000..).take_while(|_| store.statfs().available > available * MIB) {
+            run(&store, write(object(n), 1 << 20));
+        }
+        let all = TxOp::OmapRmRange { coll: COLL, oid: object(0), first: "".into(), last: vec![0xff; 9].into() };
+        let accepted = store.submit(0, &Transaction { ops: vec![all] }).is_ok();
+        store.close().unwrap();
+        check(&disk);
+        accepted
+    });
+    assert_eq!(accepted, [false, true]);
+}
+
 /// A raw disk that is full of data, with a log that has room for more metadata than the disk has.
 fn full_of_data(others: &[(Role, u64)]) -> (SimDisk, Store) {
     let disk = SimDisk::raw(SIZE, 32 * MIB, others);
@@ -352,8 +400,9 @@ fn fsck_says_if_the_replay_has_no_space() {
     assert!(Store::open_devices(devices, Options::default(), "sim", &superblock).is_err());
 }
 
-/// Sets and removes rows of all sizes, and data, on a disk that is full most of the time. Returns how much was refused.
-fn churn(seed: u64, steps: u64) -> u64 {
+/// Sets and removes rows of all sizes, and data, on a disk that is full most of the time. Up to `key_max` bytes of a row are
+/// in its key. Returns how much was refused.
+fn churn(seed: u64, steps: u64, key_max: usize) -> u64 {
     const OBJECTS: u64 = 400;
     let (mut rng, mut refused) = (Rng(seed), 0);
     let db = [(Role::Db, 32 * MIB)];
@@ -376,7 +425,11 @@ fn churn(seed: u64, steps: u64) -> u64 {
             _ => {
                 let row = |_| {
                     let from = rng.below(8 * MIB) as usize;
-                    (rng.next().to_le_bytes().to_vec().into(), noise.slice(from..from + len))
+                    let (key, value) = noise[from..from + len].split_at(len.min(key_max));
+                    // Keys that begin alike are long in the index of a segment too.
+                    let unique = rng.next().to_le_bytes();
+                    let key = if seed.is_multiple_of(2) { [&unique, key] } else { [&noise[..key.len()], &unique] };
+                    (key.concat().into(), noise.slice_ref(value))
                 };
                 TxOp::OmapSet { coll: COLL, oid, keys: (0..rows).map(row).collect() }
             }
@@ -401,6 +454,14 @@ fn churn(seed: u64, steps: u64) -> u64 {
 fn whatever_a_full_raw_device_accepts_can_be_checkpointed_and_removed_again() {
     // A merge meets a removed row that fits nowhere; the only gaps are on `block.db`; rows are larger than the gaps.
     for seed in [20, 33, 41] {
-        assert!(churn(seed, 1500) > 0, "seed {seed} never fills the disk");
+        assert!(churn(seed, 1500, 0) > 0, "seed {seed} never fills the disk");
+    }
+}
+
+#[test]
+fn the_same_holds_with_long_keys() {
+    // The keys would fill the manifest; those of a removed omap are larger than the gaps.
+    for (seed, steps, key_max) in [(1, 400, 1 << 20), (4, 400, 30_000), (12, 1200, 1 << 20)] {
+        assert!(churn(seed, steps, key_max) > 0, "seed {seed} never fills the disk");
     }
 }
