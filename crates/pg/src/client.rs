@@ -579,7 +579,7 @@ impl Primary {
                 }
                 pg.reply(env, op, *reply);
             }
-            Executed::Write(ws) => match self.check_space(pg, env, &op, &ws.txn) {
+            Executed::Write(ws) => match self.check_space(pg, env, &op, &ws) {
                 Admission::Admit => self.submit_op(pg, env, op, *ws),
                 Admission::Wait => return self.wait_for_room(pg, env, op),
                 Admission::Refuse => self.fail_op(pg, env, op, ENOSPC),

@@ -81,8 +81,8 @@ impl PgLog {
         self.entries.len()
     }
 
-    pub fn dup_count(&self) -> usize {
-        self.dups.len()
+    pub fn dups(&self) -> impl Iterator<Item = &LogDup> {
+        self.dups.range(0..self.dups.len())
     }
 
     /// The mean length of an entry's object name, with locator key and namespace.

@@ -37,7 +37,7 @@ impl PgCopy {
         if self.info.is_incomplete() {
             return true;
         }
-        let need = || space_for_log(&log.log, log.dups.len()) + space_for_missing(&log.log);
+        let need = || space_for_log(&log.log, &log.dups) + space_for_missing(&log.log);
         // Without that option, a PG that lacks members would not begin the backfill.
         if !env.cfg.allow_recovery_below_min_size || env.space.admit_log(env.store, need) {
             return false;
@@ -51,7 +51,7 @@ impl PgCopy {
 
     /// Decides whether the log that a backfill target starts with is stored now. Called before it replaces ours.
     pub(crate) fn admit_log_of_target(&mut self, env: &mut Env, log: &PgLogData) {
-        if env.space.admit_log_before_backfill(env.store, || space_for_log(&log.log, log.dups.len())) {
+        if env.space.admit_log_before_backfill(env.store, || space_for_log(&log.log, &log.dups)) {
             self.stored_up_to = None;
         } else if self.stored_up_to.is_none() {
             self.stored_up_to = Some(self.info.last_update);
@@ -62,7 +62,7 @@ impl PgCopy {
 
     /// The space for the log, if that is not stored yet.
     pub(crate) fn space_for_unstored_log(&self) -> u64 {
-        self.stored_up_to.map_or(0, |_| space_for_log(self.log.entries(), self.log.dup_count()))
+        self.stored_up_to.map_or(0, |_| space_for_log(self.log.entries(), self.log.dups()))
     }
 
     /// Stores the log for a backfill that is about to begin. False if there is no space for it.

@@ -20,10 +20,13 @@ use crate::client::ClientOp;
 use crate::copy::PgCopy;
 use crate::env::Env;
 use crate::injected_bugs::{self, Bug};
+use crate::ops::WriteSet;
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::replicated::bytes_to_come;
-use crate::space_needed::{WRITE_MIN, adds_metadata, space_for_contents, space_for_info, space_for_push, space_needed};
+use crate::space_needed::{
+    WRITE_MIN, adds_metadata, space_for_contents, space_for_info, space_for_push, space_for_write,
+};
 
 /// Replicas with less free space than this report it.
 const LOW_SPACE: u64 = 2 << 30;
@@ -334,13 +337,13 @@ pub(crate) enum Admission {
 
 impl Primary {
     /// Checks a client's write against the free space of all members.
-    pub(crate) fn check_space(&self, pg: &PgCopy, env: &Env, op: &ClientOp, txn: &Transaction) -> Admission {
+    pub(crate) fn check_space(&self, pg: &PgCopy, env: &Env, op: &ClientOp, write: &WriteSet) -> Admission {
         if !env.space.is_low() || injected_bugs::has(Bug::IgnoredSpace) {
             return Admission::Admit;
         }
         let tries = op.tries_when_full();
-        let need = space_needed(env.store, pg.coll(), txn);
-        if need == 0 || tries && need <= WRITE_MIN && !adds_metadata(env.store, txn) {
+        let need = space_for_write(env.store, pg.coll(), write);
+        if need == 0 || tries && need <= WRITE_MIN && !adds_metadata(env.store, &write.txn) {
             return Admission::Admit;
         }
         let reserve = if tries { Reserve::Hard } else { Reserve::Usual };

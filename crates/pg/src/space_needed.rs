@@ -9,11 +9,13 @@ use bytes::Bytes;
 use denc::ByteStr;
 use messages::PushOp;
 use os::{Coll, ObjectRead, Transaction, TxOp};
-use sorted::SortedSet;
-use types::{GHObject, HObject, LogEntry};
+use sorted::{SortedMap, SortedSet};
+use types::{GHObject, HObject, LogDup, LogEntry, LogOp, OpReturn, SnapId};
 
 use crate::object::{OI_ATTR, SS_ATTR};
-use crate::ops::limits::pairs_bytes;
+use crate::ops::WriteSet;
+use crate::ops::limits::{RETURN_BYTES, pairs_bytes};
+use crate::snap_map::BYTES_PER_SNAP;
 
 /// The least that a write takes: a block, its row in the metadata and its log entry.
 pub(crate) const WRITE_MIN: u64 = 16 << 10;
@@ -25,16 +27,25 @@ const CLONE_SHARE: u64 = 256;
 const SMALL_REMOVAL: u64 = 1 << 20;
 /// Up to this much metadata, the reserve has the space for writing it again.
 const SMALL_METADATA: u64 = 1 << 20;
+/// What a row of an omap takes in a record besides what it takes in a message: its table, and the omap's number.
+const ROW_PREFIX: usize = 9;
 
-/// An upper estimate of the disk space that a transaction needs: 0 if it frees space or writes no data.
-pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
+/// An upper estimate of the disk space that a write needs: 0 if it frees space or writes no data.
+pub(crate) fn space_for_write(store: &dyn ObjectRead, coll: Coll, write: &WriteSet) -> u64 {
+    let clones = write.log.iter().filter(|entry| entry.op == LogOp::Clone);
+    let index: u64 = clones.map(|e| clone_index_bytes(&e.soid, e.rare().snaps_raw.len() / size_of::<SnapId>())).sum();
+    space_needed(store, coll, &write.txn) + if index > SMALL_METADATA { 2 * index } else { index }
+}
+
+/// The same for its transaction, which does not have the index of a new clone yet.
+fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
     // Keys share their blocks, in however many operations they come.
     let mut omap_min = WRITE_MIN;
     let (mut removals, mut metadata) = (0, 0);
     let each = |op: &TxOp| match op {
         TxOp::Write { data, .. } => WRITE_MIN + data.len() as u64,
         TxOp::OmapSet { keys, .. } => {
-            metadata += pairs_bytes(keys);
+            metadata += omap_bytes(keys);
             std::mem::replace(&mut omap_min, OMAP_SET_MIN)
         }
         TxOp::SetAttrs { attrs, .. } => {
@@ -47,16 +58,16 @@ pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction
         }
         TxOp::Clone { oid, .. } => {
             let size = store.stat(coll, oid).ok().flatten().map_or(0, |s| s.size);
-            let omap = omap_sum(store, coll, oid, (&[], None), |key, value| key.len() + value.len());
+            let omap = omap_sum(store, coll, oid, (&[], None), |key, value| key_bytes(key) + value.len());
             metadata += attrs_bytes(store, coll, oid, |_| true) + header_bytes(store, coll, oid);
             WRITE_MIN + size / CLONE_SHARE + omap
         }
         TxOp::OmapRmRange { oid, first, last, .. } => {
-            removals += omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key.len());
+            removals += omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key_bytes(key));
             0
         }
         TxOp::OmapRm { keys, .. } => {
-            removals += keys.iter().map(|key| row_space(key.len())).sum::<u64>();
+            removals += keys.iter().map(|key| row_space(key_bytes(key.as_bytes()))).sum::<u64>();
             0
         }
         TxOp::CloneRange { len, .. } => WRITE_MIN + len / CLONE_SHARE,
@@ -72,7 +83,7 @@ pub(crate) fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction
 /// The space for the data, omaps and attributes that a transaction carries, without a PG's own records.
 pub(crate) fn space_for_contents(txn: &Transaction) -> u64 {
     let each = |op: &TxOp| match op {
-        TxOp::OmapSet { oid, keys, .. } if !oid.is_pgmeta() => pairs_bytes(keys),
+        TxOp::OmapSet { oid, keys, .. } if !oid.is_pgmeta() => omap_bytes(keys),
         TxOp::SetAttrs { attrs, .. } => pairs_bytes(attrs),
         TxOp::OmapSetHeader { header, .. } => header.len() as u64,
         _ => 0,
@@ -103,17 +114,24 @@ pub(crate) fn adds_metadata(store: &dyn ObjectRead, txn: &Transaction) -> bool {
 /// The same as [`space_needed`] for a piece of an object. A later piece writes the attributes of the first one again.
 pub(crate) fn space_for_push(push: &PushOp) -> u64 {
     let attrs = pairs_bytes(&push.attrset) + push.omap_header.len() as u64;
-    let metadata = attrs + pairs_bytes(&push.omap_entries);
+    let snaps = push.recovery_info.ss.clone_snaps.get(&push.soid.snap).map_or(0, Vec::len);
+    let metadata = attrs + omap_bytes(&push.omap_entries) + clone_index_bytes(&push.soid, snaps);
     let later = if push.after_progress.is_complete() { 0 } else { attrs };
     WRITE_MIN + push.data.len() as u64 + if metadata > SMALL_METADATA { 2 * metadata + later } else { metadata }
 }
 
 /// The same for a PG's log that is stored all at once.
-pub(crate) fn space_for_log<'a>(entries: impl IntoIterator<Item = &'a LogEntry>, dups: usize) -> u64 {
-    /// Key and value, without an object's name.
+pub(crate) fn space_for_log<'a>(
+    entries: impl IntoIterator<Item = &'a LogEntry>,
+    dups: impl IntoIterator<Item = &'a LogDup>,
+) -> u64 {
+    /// Key and value, without an object's name, a clone's snapshots and the results of operations.
     const ENTRY: usize = 250;
     const DUP: usize = 120;
-    entries.into_iter().map(|e| row_space(ENTRY + name_bytes(&e.soid))).sum::<u64>() + dups as u64 * row_space(DUP)
+    let results = |all: &[OpReturn]| all.iter().map(|result| RETURN_BYTES + result.data.len()).sum::<usize>();
+    let entry = |e: &LogEntry| ENTRY + name_bytes(&e.soid) + e.rare().snaps_raw.len() + results(&e.rare().op_returns);
+    let dups = dups.into_iter().map(|dup| DUP + results(&dup.op_returns));
+    entries.into_iter().map(entry).chain(dups).map(row_space).sum()
 }
 
 /// The same for the missing set of a copy that lacks the objects of these entries.
@@ -126,6 +144,12 @@ pub(crate) fn space_for_missing(entries: &[LogEntry]) -> u64 {
 
 fn name_bytes(soid: &HObject) -> usize {
     soid.oid.len() + soid.key.len() + soid.nspace.len()
+}
+
+/// The rows that list a clone under each of its snapshots. They have its names in their values, and escaped in their keys,
+/// which the store's indexes may repeat.
+fn clone_index_bytes(clone: &HObject, snaps: usize) -> u64 {
+    (snaps * (BYTES_PER_SNAP + 5 * name_bytes(clone))) as u64
 }
 
 /// The attributes and omap headers that a transaction leaves as they are, in the objects that it changes. The store may have
@@ -154,6 +178,14 @@ fn kept_of(store: &dyn ObjectRead, coll: Coll, txn: &Transaction, object: &GHObj
 fn attrs_bytes(store: &dyn ObjectRead, coll: Coll, oid: &GHObject, counts: impl Fn(&ByteStr) -> bool) -> u64 {
     let attrs = store.attrs(coll, oid).ok().flatten().unwrap_or_default();
     pairs_bytes(attrs.iter().filter(|(name, _)| counts(name)))
+}
+
+fn key_bytes(key: &[u8]) -> usize {
+    key.len() + os::index_bytes(key)
+}
+
+fn omap_bytes(rows: &SortedMap<ByteStr, Bytes>) -> u64 {
+    pairs_bytes(rows) + rows.keys().map(|key| (ROW_PREFIX + os::index_bytes(key.as_bytes())) as u64).sum::<u64>()
 }
 
 fn header_bytes(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> u64 {
@@ -190,8 +222,6 @@ fn omap_sum(
 
 #[cfg(test)]
 mod tests {
-    use sorted::SortedMap;
-
     use super::*;
 
     #[test]
@@ -217,8 +247,46 @@ mod tests {
         let ops = vec![TxOp::MkColl { coll, bits: 0 }, TxOp::OmapSet { coll, oid: oid.clone(), keys }];
         store.apply(&Transaction { ops }).expect("it applies");
         let megabytes = |op| space_needed(&store, coll, &Transaction { ops: vec![op] }) / 1_000_000;
-        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 6);
-        assert_eq!(megabytes(TxOp::OmapRmRange { coll, oid, first: key.into(), last: "l".into() }), 2);
+        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 8);
+        assert_eq!(megabytes(TxOp::OmapRmRange { coll, oid, first: key.into(), last: "l".into() }), 4);
+    }
+
+    #[test]
+    fn long_keys_need_space_in_the_index_too() {
+        let (coll, oid) = (Coll::Meta, GHObject::from(HObject::default()));
+        let keys: SortedMap<_, _> = (0..100).map(|n| (format!("{n:010000}").into(), Bytes::new())).collect();
+        let txn = Transaction { ops: vec![TxOp::OmapSet { coll, oid, keys: keys.clone() }] };
+        let push = PushOp { omap_entries: keys, ..Default::default() };
+        let needed = [space_needed(&os::MemStore::new(), coll, &txn), space_for_contents(&txn), space_for_push(&push)];
+        assert_eq!(needed.map(|bytes| bytes / 1_000_000), [4; 3]);
+    }
+
+    #[test]
+    fn tiny_rows_need_space_for_what_the_store_adds_to_each() {
+        let keys = (0..100_000_u32).map(|n| (n.to_be_bytes().to_vec().into(), Bytes::new())).collect();
+        assert!(space_for_push(&PushOp { omap_entries: keys, ..Default::default() }) >= 2 * 100_000 * (4 + 17));
+    }
+
+    #[test]
+    fn a_clone_needs_space_in_the_index_for_each_of_its_snapshots() {
+        let soid = HObject { snap: 10_000, ..HObject::default() };
+        let snaps: Vec<SnapId> = (1..=10_000).collect();
+        let mut entry = LogEntry { op: LogOp::Clone, soid: soid.clone(), ..LogEntry::default() };
+        entry.rare.get_or_insert_default().snaps_raw = denc::to_bytes(&snaps, 0).to_vec();
+        let (txn, stats) = Default::default();
+        let write = WriteSet { txn, log: vec![entry], contexts: Vec::new(), stats, reply: None, effects: None };
+        let mut push = PushOp { soid, ..Default::default() };
+        push.recovery_info.ss =
+            types::SnapSet { clone_snaps: [(push.soid.snap, snaps)].into(), ..<_>::default() }.into();
+        let needed = [space_for_write(&os::MemStore::new(), Coll::Meta, &write), space_for_push(&push)];
+        assert_eq!(needed.map(|bytes| bytes / 1_000_000), [4; 2]);
+    }
+
+    #[test]
+    fn a_log_needs_space_for_the_results_that_it_keeps() {
+        let mut entry = LogEntry::default();
+        entry.rare.get_or_insert_default().op_returns = vec![OpReturn { rval: 0, data: vec![0; 4000] }];
+        assert!(space_for_log([&entry], [&LogDup::from(&entry)]) > 4 * 4000);
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub const OMAP_KEY_MAX: usize = 1 << 20;
 /// sends thousands of them in the front of one message.
 pub(super) const RETURNS_BYTES_MAX: usize = 4 << 10;
 /// What each result takes there besides its data.
-pub(super) const RETURN_BYTES: usize = 8;
+pub(crate) const RETURN_BYTES: usize = 8;
 /// What an operation of a transaction takes besides its data, in memory and in messages, roughly.
 const OP_BYTES: u64 = 512;
 /// An omap that is copied for a snapshot may be this many times as large as a request. A record has less than 4 GiB.

@@ -28,7 +28,7 @@ use crate::persist::EncodedEntry;
 use crate::primary::Primary;
 use crate::replica::Replica;
 use crate::snap_map;
-use crate::space_needed::space_needed;
+use crate::space_needed::space_for_write;
 use crate::track::Event;
 use crate::watch::Effects;
 
@@ -223,7 +223,7 @@ impl Primary {
         let only_logged_by =
             self.backfill_targets.iter().copied().filter(|o| !self.is_backfilled_at(*o, &poid)).collect();
         let sent = Sent { reqid, poid, creates, only_logged_by, entries, data };
-        let need = if env.space.is_low() { space_needed(env.store, pg.coll(), &ws.txn) } else { 0 };
+        let need = if env.space.is_low() { space_for_write(env.store, pg.coll(), &ws) } else { 0 };
         if ws.leaves_out_snapset() {
             pg.contexts.resend_snapsets();
         }
