@@ -211,6 +211,9 @@ def the_latest_writes_are_not_given_up(d: Deployment) -> None:
     until("no PG is on it", lambda: d.client.run("ceph", "osd", "ok-to-stop", str(latest)).returncode == 0)
     line = with_latest.refused("disk", "replace", f"osd.{latest}", d.disk(with_latest, "/dev/sde"))
     assert f"PG {pg['pgid']} may have its latest writes only there" in line and "nothing was changed" in line, line
+    running = next(osd for osd in d.osds(with_latest) if osd != latest)
+    line = with_latest.refused("disk", "replace", f"osd.{running}", d.disk(with_latest, "/dev/sde"))
+    assert f"PG {pg['pgid']} is not active" in line and "nothing was changed" in line, line
     # The other one gets the list of these writes, but not yet the data.
     d.client.ok("ceph", "osd", "set", "norecover")
     with_latest.spirula("start", f"osd.{latest}")
@@ -423,6 +426,10 @@ STEPS = [
     mistakes.a_stopped_osd_of_another_host_is_not_replaced,
     mistakes.the_old_disk_is_not_erased_as_a_faster_one,
     mistakes.the_last_copy_on_a_purged_osd_is_not_erased,
+    mistakes.ctrl_c_keeps_an_osd_from_being_destroyed,
+    mistakes.an_osd_is_not_replaced_by_a_part_of_its_own_folder,
+    mistakes.force_does_not_erase_the_metadata_of_a_last_copy,
+    mistakes.a_folder_that_cannot_be_erased_is_not_called_free,
     mistakes.force_does_not_remove_a_monitor_that_the_quorum_needs,
     mistakes.a_host_with_data_in_another_bucket_is_not_removed,
     a_disk_is_replaced,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -53,6 +54,85 @@ def the_last_copy_on_a_purged_osd_is_not_erased(d: Deployment) -> None:
     d.wait_clean()
     assert d.client.ok("rados", "-p", "single", "get", "only", "-") == Path("/etc/hostname").read_text()
     d.client.ok(*ceph, "rm", "single", "single", "--yes-i-really-really-mean-it")
+
+
+def ctrl_c_keeps_an_osd_from_being_destroyed(d: Deployment) -> None:
+    """It comes while the command waits for the monitors."""
+    script = """
+        "$@" --force & command=$!
+        catches() { (( 0x$(awk '/^SigCgt/ { print $2 }' /proc/$command/status) & 2 )); }
+        until [[ /proc/$command/exe -ef $1 ]] && catches; do sleep 0.05; done
+        kill -INT $command
+        echo sent
+        wait $command
+    """
+
+    def signal_monitors(name: str) -> None:
+        for one in d.hosts:
+            one.ok("bash", "-c", f"kill -{name} $(cat /run/ceph/ceph-mon.{one.name}.pid)")
+
+    host = d.hosts[1]
+    osd = d.osds(host)[0]
+    before = [(one["uuid"], one["up"]) for one in d.ceph("osd", "dump")["osds"]]
+    for args in ["rm", f"osd.{osd}"], ["replace", f"osd.{osd}", d.disk(host, "/dev/sdo")]:
+        signal_monitors("STOP")
+        line = [*host.enter, "bash", "-c", script, "-", d.net.program, "disk", *args]
+        with subprocess.Popen(line, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as command:
+            assert command.stdout and command.stdout.readline() == "sent\n"
+            signal_monitors("CONT")
+            _, errors = command.communicate()
+        assert command.returncode and "interrupted" in errors, errors
+        assert [(one["uuid"], one["up"]) for one in d.ceph("osd", "dump")["osds"]] == before
+    d.wait_clean()
+
+
+def an_osd_is_not_replaced_by_a_part_of_its_own_folder(d: Deployment) -> None:
+    if not d.net.disks:
+        return print("  without loop devices, there are no disks")
+    host = d.hosts[1]
+    osd = d.osds(host)[0]
+    place = f"/var/lib/ceph/osd/ceph-{osd}/new"
+    host.ok("mkdir", place)
+    line = host.refused("disk", "replace", f"osd.{osd}", place)
+    assert "mount it in another place" in line, line
+    host.ok("rmdir", place)
+
+
+def force_does_not_erase_the_metadata_of_a_last_copy(d: Deployment) -> None:
+    if not d.net.disks:
+        return print("  without loop devices, there are no disks")
+    host, pool = d.hosts[0], ["ceph", "osd", "pool"]
+    db, old, new = (d.disk(host, f"/dev/last-{name}") for name in ("db", "old", "new"))
+    before = set(d.osds(host))
+    host.spirula("disk", "add", old, "--db", db)
+    [osd] = set(d.osds(host)) - before
+    for option in "mon_allow_pool_size_one", "mon_allow_pool_delete":
+        d.client.ok("ceph", "config", "set", "mon", option, "true")
+    d.client.ok(*pool, "create", "single", "64", "--autoscale-mode", "off")
+    d.client.ok(*pool, "set", "single", "size", "1", "--yes-i-really-mean-it")
+    until("it has a last copy", lambda: [osd] in [pg["acting"] for pg in d.ceph("pg", "ls")["pg_stats"]])
+    d.wait_clean()
+    line = host.refused("disk", "replace", f"osd.{osd}", new, "--force")
+    assert f"{db} would be erased" in line, line
+    d.client.ok(*pool, "rm", "single", "single", "--yes-i-really-really-mean-it")
+    host.spirula("disk", "replace", f"osd.{osd}", new, "--force")
+    d.wait_clean()
+    host.spirula("disk", "rm", f"osd.{osd}")
+    host.spirula("store", "wipe", old, "--yes")
+    d.wait_clean()
+
+
+def a_folder_that_cannot_be_erased_is_not_called_free(d: Deployment) -> None:
+    host, place = d.hosts[0], "/mnt/read-only"
+    before = set(d.osds(host))
+    host.ok("mkdir", place)
+    host.spirula("disk", "add", place)
+    [osd] = set(d.osds(host)) - before
+    host.ok("mount", "--bind", "-o", "ro", place, place)
+    said = host.spirula("disk", "rm", f"osd.{osd}")
+    assert f"{place} was not erased" in said and "is free" not in said, said
+    host.ok("umount", place)
+    d.wait_clean()
 
 
 def force_does_not_remove_a_monitor_that_the_quorum_needs(d: Deployment) -> None:

@@ -50,7 +50,11 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     let _lock = lock::take(dir, "disk-rm")?;
     // Once it is down, the manager would call that safe only if all PGs of the cluster are clean.
     let skips_check = force || wait::unsafe_to_destroy(&mut cluster, &[id.into()])?.is_none();
+    interrupt::check()?;
     service::remove(dir, &daemon)?;
+    if interrupt::is_interrupted() {
+        bail!("interrupted; {osd} is stopped, and still has its data: `spirula start {osd}` starts it again");
+    }
     purge(&mut cluster, id.into(), skips_check)?;
     let data = dir.data(&daemon);
     if store::is_linked(&data) {
@@ -59,35 +63,36 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         let wiped: Vec<Result<(), String>> = devices.iter().map(|device| wipe(&data, device)).collect();
         detach(dir, &daemon)?;
         say!("removed {osd}");
-        for (device, wiped) in devices.iter().zip(wiped) {
-            match wiped {
-                Ok(()) => say!("{} is free", device.display()),
-                Err(why) => say!("{} was not erased: {why}", device.display()),
-            }
-        }
+        devices.iter().zip(wiped).for_each(|(device, wiped)| report(device, wiped));
         return Ok(());
     }
     let place = fs::canonicalize(&data).unwrap_or_else(|_| data.clone());
-    if let Some(why) = why_not_erased(dir, id) {
-        detach(dir, &daemon)?;
-        say!("removed {osd}");
-        say!("{} was not erased: {why}", place.display());
-        return Ok(());
+    let erased = why_not_erased(dir, id).map_or_else(|| erase(&place), |why| Err(why.to_owned()));
+    let detached = detach(dir, &daemon);
+    say!("removed {osd}");
+    report(&place, erased);
+    detached
+}
+
+fn report(place: &Path, erased: Result<(), String>) {
+    match erased {
+        Ok(()) => say!("{} is free", place.display()),
+        Err(why) => say!("{} was not erased: {why}", place.display()),
     }
-    // The identity goes last: until then, the command can be repeated.
+}
+
+/// Removes an OSD's files from a folder. The identity goes last: until then, the command can be repeated.
+fn erase(place: &Path) -> Result<(), String> {
     for file in FILES.map(|file| place.join(file)) {
-        let removed = if file.is_dir() { fs::remove_dir_all(&file) } else { fs::remove_file(&file) };
-        if let Err(e) = removed.as_ref()
-            && e.kind() != std::io::ErrorKind::NotFound
-        {
-            complain!("spirula: cannot remove {}: {e}", file.display());
+        match if file.is_dir() { fs::remove_dir_all(&file) } else { fs::remove_file(&file) } {
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+                return Err(format!("cannot remove {}: {e}", file.display()));
+            }
+            _ => {}
         }
     }
     // Its disk may have failed.
-    let _ = durable::sync_folder(&place);
-    detach(dir, &daemon)?;
-    say!("removed {osd}");
-    say!("{} is free", place.display());
+    let _ = durable::sync_folder(place);
     Ok(())
 }
 

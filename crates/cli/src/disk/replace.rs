@@ -3,7 +3,7 @@
 //! The old data is given up only when all PGs serve without it, and none may find its latest writes only there.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ::rados::{Reply, TellTarget};
@@ -19,7 +19,7 @@ use crate::dir::{ClusterDir, Daemon};
 use crate::host::turn::Turn;
 use crate::host::{Cluster, service, wait};
 use crate::net::links;
-use crate::{interrupt, lock};
+use crate::{interrupt, lock, process};
 
 pub(super) const PEERING_TIMEOUT: Duration = Duration::from_secs(10);
 /// For primaries to say where unfound objects may be.
@@ -39,7 +39,9 @@ pub(super) fn replace(
     interrupt::catch();
     let replaced = replace_in_turn(dir, &daemon, id, place, faster, unwanted, force);
     if replaced.is_err() && interrupt::is_interrupted() {
-        bail!("interrupted; the same command continues");
+        let is_stopped = dir.data(&daemon).exists() && process::pid(dir, &daemon).is_none();
+        let state = if is_stopped { format!("; {osd} is stopped") } else { String::new() };
+        bail!("interrupted{state}; the same command continues");
     }
     replaced
 }
@@ -55,6 +57,7 @@ fn replace_in_turn(
 ) -> Result<()> {
     let _lock = lock::take(dir, "disk-replace")?;
     check_folder(dir, osd)?;
+    check_outside_folder(dir, osd, place)?;
     let mut cluster = Cluster::open(dir)?;
     if let Some(host) = other_host(dir, &mut cluster, id)? {
         bail!("{osd} runs on {host}: replace its disk there; nothing was changed");
@@ -87,11 +90,16 @@ fn replace_in_turn(
             bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
         }
         check_detachable(dir, osd)?;
+        if force {
+            check_old_disk_stays_readable(dir, &mut cluster, id, &new.faster)?;
+        }
         let weight = weight_for(&mut cluster, id, new.size(dir)?)?;
         let pgs = if is_up(&mut cluster, id)? { wait::pgs_on(&mut cluster, id.into())? } else { BTreeSet::new() };
+        interrupt::check()?;
         service::stop(dir, osd)?;
         cluster.ask(&json!({"prefix": "osd down", "ids": [id.to_string()]}))?;
         let why = if force { Ok(None) } else { missed(&mut cluster, id, &pgs) };
+        interrupt::check()?;
         if let Some(why) = why.unwrap_or_else(|error| Some(format!("{error:#}"))) {
             let again = if service::start(dir, osd).is_ok() { "; it runs again" } else { "" };
             bail!("{osd} cannot be replaced now: {why}{again}; try again when all PGs are active, or use --force");
@@ -115,6 +123,35 @@ fn replace_in_turn(
     Ok(())
 }
 
+/// Refuses a place in the OSD's own folder, which is about to be removed.
+fn check_outside_folder(dir: &ClusterDir, osd: &Daemon, place: &str) -> Result<()> {
+    let data = dir.data(osd);
+    let is_inside = |place: &Path| data.canonicalize().is_ok_and(|data| place.starts_with(data));
+    if !data.is_symlink() && Path::new(place).canonicalize().is_ok_and(|place| is_inside(&place)) {
+        bail!(
+            "{} will be a link to the new disk, so that cannot be there: mount it in another place, such as below /mnt; \
+             nothing was changed",
+            data.display()
+        );
+    }
+    Ok(())
+}
+
+/// Refuses to erase a faster device while PGs may need the old disk, which cannot be read without it.
+fn check_old_disk_stays_readable(dir: &ClusterDir, cluster: &mut Cluster, id: i32, faster: &Faster) -> Result<()> {
+    let data = dir.data(&Daemon::Osd(id));
+    let Some(old) = store::identify(&data.join(Role::Block.link())) else { return Ok(()) };
+    let is_its = |(_, device): &&(Role, PathBuf)| store::identify(device).is_some_and(|found| found.uuid == old.uuid);
+    let Some((_, device)) = faster.iter().find(is_its) else { return Ok(()) };
+    let Some(why) = objection(cluster, id).unwrap_or_else(|error| Some(format!("{error:#}"))) else { return Ok(()) };
+    bail!(
+        "{0} would be erased, and the old disk of osd.{id} cannot be read without it, but {why}; nothing was changed; to keep \
+         it for `spirula store export`, use --no-db and --no-wal, or other devices; to give up its data, stop osd.{id} and \
+         erase the old disk with `spirula store wipe`",
+        device.display()
+    );
+}
+
 /// Why an OSD cannot be replaced. If it has just been stopped, perhaps by an interrupted command, its PGs are peering, which
 /// takes a moment.
 fn objection(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
@@ -124,6 +161,13 @@ fn objection(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
             return Ok(Some(why));
         }
         std::thread::sleep(Duration::from_millis(500));
+    }
+    // PGs name the OSDs that they wait for only when these are down, and may do so too late for the check after the stop.
+    if is_up(cluster, id)? {
+        let inactive = cluster.json(json!({"prefix": "pg ls", "states": ["down", "incomplete"]}))?;
+        if let Some(pg) = inactive["pg_stats"][0]["pgid"].as_str() {
+            return Ok(Some(format!("PG {pg} is not active, and osd.{id} may have a copy that it needs")));
+        }
     }
     needed_by(cluster, id)
 }
