@@ -25,12 +25,12 @@ enum Mode {
 /// Runs a command, and returns its exit code.
 pub fn run(command: &StoreCommand) -> Result<i32> {
     match command {
-        StoreCommand::Fsck(store) => fsck(&store_dir(&store.dir)?),
-        StoreCommand::Repair { store, dry_run } => repair(&store_dir(&store.dir)?, *dry_run),
+        StoreCommand::Fsck(store) => fsck(&store_of(store)?),
+        StoreCommand::Repair { store, dry_run } => repair(&store_of(store)?, *dry_run),
         StoreCommand::Mkfs { dir, block, wal, db } => {
             devices::mkfs(dir, &DevicePaths { block: block.clone(), wal: wal.clone(), db: db.clone() })
         }
-        StoreCommand::Grow(store) => devices::grow(&store_dir(&store.dir)?),
+        StoreCommand::Grow(store) => devices::grow(&store_of(store)?),
         StoreCommand::Trim(store) => devices::trim(store),
         StoreCommand::Wipe { device, yes } => devices::wipe(device, *yes),
         StoreCommand::List { store, pgid: None } => objects::list_pgs(&open_what_is_left(store, true)?.0),
@@ -78,6 +78,15 @@ pub fn store_dir(dir: &Path) -> Result<PathBuf> {
     bail!("no store in {}: use an OSD's folder, such as spirula-data/osd.0", dir.display())
 }
 
+/// The same for commands that do no harm to another OSD's store. They warn of it, since their result is about that one.
+fn store_of(at: &StoreArg) -> Result<PathBuf> {
+    let dir = store_dir(&at.dir)?;
+    if let Some(why) = other_owner(&at.dir, &dir) {
+        cli::complain!("{why}");
+    }
+    Ok(dir)
+}
+
 fn fsck(dir: &Path) -> Result<i32> {
     let findings = store::fsck(dir);
     for finding in &findings {
@@ -121,7 +130,7 @@ fn open_read_only(at: &StoreArg) -> Result<Store> {
 
 /// The same; if the log is damaged and `may_lose_writes`, in the state before the damage. Says whether that is the case.
 fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<(Store, bool)> {
-    let dir = store_dir(&at.dir)?;
+    let dir = store_of(at)?;
     match Store::open_read_only(&dir, Options::default()) {
         Err(OpenError::Wal(e)) if e.spares_earlier_transactions() => {
             let why = types::error_chain(&e);
@@ -140,7 +149,9 @@ fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<(Store, boo
 /// may convert the store to a format that its OSD may not know yet.
 fn open<T>(at: &StoreArg, mode: Mode, check: impl Fn(&Store) -> Result<T>) -> Result<(Store, T)> {
     let dir = store_dir(&at.dir)?;
-    check_owner(&at.dir, &dir)?;
+    if let Some(why) = other_owner(&at.dir, &dir) {
+        bail!("{why}; nothing was changed");
+    }
     if mode != Mode::Preview && Superblock::will_be_converted(&dir) {
         check(&open_read_only(at)?)?;
     }
@@ -153,18 +164,14 @@ fn open<T>(at: &StoreArg, mode: Mode, check: impl Fn(&Store) -> Result<T>) -> Re
     Ok((store, checked))
 }
 
-/// Refuses the store of another OSD than its folder is named after: disks and mounts can change places.
-fn check_owner(folder: &Path, store: &Path) -> Result<()> {
-    let path = std::path::absolute(folder)?;
-    let name = path.iter().rfind(|name| *name != "store").unwrap_or_default().to_string_lossy();
-    let meant = ["osd.", "ceph-"].iter().find_map(|prefix| name.strip_prefix(prefix)?.parse::<u16>().ok());
-    let owner = Superblock::read(store).ok().and_then(|superblock| superblock.meta.get("daemon").cloned());
-    match meant.zip(owner) {
-        Some((id, owner)) if owner != format!("osd.{id}") => {
-            bail!("{} leads to the store of {owner}: check its links and mounts; nothing was changed", folder.display())
-        }
-        _ => Ok(()),
-    }
+/// Says so if the store is that of another OSD than its folder is named after: disks and mounts can change places.
+fn other_owner(folder: &Path, store: &Path) -> Option<String> {
+    let path = std::path::absolute(folder).ok()?;
+    let name = path.iter().rfind(|name| *name != "store")?.to_string_lossy();
+    let meant = ["osd.", "ceph-"].iter().find_map(|prefix| name.strip_prefix(prefix)?.parse::<u16>().ok())?;
+    let owner =
+        Superblock::read(store).ok()?.meta.get("daemon").filter(|owner| **owner != format!("osd.{meant}"))?.clone();
+    Some(format!("{} leads to the store of {owner}: check its links and mounts", folder.display()))
 }
 
 pub fn cannot_open(dir: &Path, why: OpenError) -> anyhow::Error {

@@ -118,6 +118,8 @@ def store_tools_leave_the_wrong_store_alone(t):
         swapped = Path(c.folder, 'osd.1')
         swapped.symlink_to(store.parent)
         assert 'store of osd.0' in c.run(t.binary, 'store', 'remove-pg', '--dir', swapped, pg, '--yes', rc=1).errors
+        for command in 'fsck', 'list':
+            assert 'store of osd.0' in c.run(t.binary, 'store', command, '--dir', swapped).errors
         before = (store / 'kv').read_bytes()
         c.run(t.binary, 'store', 'remove-pg', '--dir', store, pg)
         assert (store / 'kv').read_bytes() == before
