@@ -64,9 +64,9 @@ pub fn shareable_len(block: u64, size: u64, other_size: u64) -> Option<u64> {
     (block < size.min(other_size) / BLOCK || size == other_size).then(|| BLOCK.min(size - block * BLOCK))
 }
 
-/// The space that a key may take besides its row, because the store's indexes repeat it. Short keys are negligible.
-pub fn index_bytes(key: &[u8]) -> usize {
-    if key.len() > 1 << 10 { key.len() } else { 0 }
+/// The space that the key of a row may take once more, because the store's indexes repeat it. Short keys are negligible.
+pub fn index_bytes(key_len: usize) -> usize {
+    if key_len > 1 << 10 { key_len } else { 0 }
 }
 
 /// The first key after all those that begin with `prefix`; `None` if there is none.

@@ -58,16 +58,16 @@ fn space_needed(store: &dyn ObjectRead, coll: Coll, txn: &Transaction) -> u64 {
         }
         TxOp::Clone { oid, .. } => {
             let size = store.stat(coll, oid).ok().flatten().map_or(0, |s| s.size);
-            let omap = omap_sum(store, coll, oid, (&[], None), |key, value| key_bytes(key) + value.len());
+            let omap = omap_sum(store, coll, oid, (&[], None), |key, value| key.len() + value.len());
             metadata += attrs_bytes(store, coll, oid, |_| true) + header_bytes(store, coll, oid);
             WRITE_MIN + size / CLONE_SHARE + omap
         }
         TxOp::OmapRmRange { oid, first, last, .. } => {
-            removals += omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key_bytes(key));
+            removals += omap_sum(store, coll, oid, (first.as_bytes(), Some(last.as_bytes())), |key, _| key.len());
             0
         }
         TxOp::OmapRm { keys, .. } => {
-            removals += keys.iter().map(|key| row_space(key_bytes(key.as_bytes()))).sum::<u64>();
+            removals += keys.iter().map(|key| row_space(key.len()) + index_space(key)).sum::<u64>();
             0
         }
         TxOp::CloneRange { len, .. } => WRITE_MIN + len / CLONE_SHARE,
@@ -180,12 +180,12 @@ fn attrs_bytes(store: &dyn ObjectRead, coll: Coll, oid: &GHObject, counts: impl 
     pairs_bytes(attrs.iter().filter(|(name, _)| counts(name)))
 }
 
-fn key_bytes(key: &[u8]) -> usize {
-    key.len() + os::index_bytes(key)
+fn index_space(key: &ByteStr) -> u64 {
+    os::index_bytes(ROW_PREFIX + key.len()) as u64
 }
 
 fn omap_bytes(rows: &SortedMap<ByteStr, Bytes>) -> u64 {
-    pairs_bytes(rows) + rows.keys().map(|key| (ROW_PREFIX + os::index_bytes(key.as_bytes())) as u64).sum::<u64>()
+    pairs_bytes(rows) + rows.keys().map(|key| ROW_PREFIX as u64 + index_space(key)).sum::<u64>()
 }
 
 fn header_bytes(store: &dyn ObjectRead, coll: Coll, oid: &GHObject) -> u64 {
@@ -207,7 +207,7 @@ fn omap_sum(
     row_bytes: impl Fn(&[u8], &[u8]) -> usize,
 ) -> u64 {
     const PAGE: usize = 256;
-    let space = |(key, value): (&ByteStr, &Bytes)| row_space(row_bytes(key.as_bytes(), value));
+    let space = |(key, value): (&ByteStr, &Bytes)| row_space(row_bytes(key.as_bytes(), value)) + index_space(key);
     let first = store.omap_values(coll, oid, &[from.into()]).ok().filter(|_| to.is_none_or(|to| from < to));
     let (mut after, mut sum) = (from.to_vec(), first.unwrap_or_default().iter().map(space).sum());
     while let Ok((rows, has_more)) = store.omap_between(coll, oid, Some(&after), to, PAGE) {
@@ -247,14 +247,14 @@ mod tests {
         let ops = vec![TxOp::MkColl { coll, bits: 0 }, TxOp::OmapSet { coll, oid: oid.clone(), keys }];
         store.apply(&Transaction { ops }).expect("it applies");
         let megabytes = |op| space_needed(&store, coll, &Transaction { ops: vec![op] }) / 1_000_000;
-        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 8);
-        assert_eq!(megabytes(TxOp::OmapRmRange { coll, oid, first: key.into(), last: "l".into() }), 4);
+        assert_eq!(megabytes(TxOp::Clone { coll, oid: oid.clone(), dest: oid.clone() }), 7);
+        assert_eq!(megabytes(TxOp::OmapRmRange { coll, oid, first: key.into(), last: "l".into() }), 3);
     }
 
     #[test]
     fn long_keys_need_space_in_the_index_too() {
         let (coll, oid) = (Coll::Meta, GHObject::from(HObject::default()));
-        let keys: SortedMap<_, _> = (0..100).map(|n| (format!("{n:010000}").into(), Bytes::new())).collect();
+        let keys: SortedMap<_, _> = (0..1000).map(|n| (format!("{n:01024}").into(), Bytes::new())).collect();
         let txn = Transaction { ops: vec![TxOp::OmapSet { coll, oid, keys: keys.clone() }] };
         let push = PushOp { omap_entries: keys, ..Default::default() };
         let needed = [space_needed(&os::MemStore::new(), coll, &txn), space_for_contents(&txn), space_for_push(&push)];

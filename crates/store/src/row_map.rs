@@ -196,7 +196,7 @@ impl RowMap {
         let id = RowId::try_from(self.places.len()).expect("so many rows do not fit into memory");
         let place = self.append(key, value, 0);
         self.places.push(place);
-        self.index_bytes += os::index_bytes(key);
+        self.index_bytes += os::index_bytes(key.len());
         self.by_hash.insert_unique(widen(hash), (hash, id), |(hash, _)| widen(*hash));
         if self.places.len().is_multiple_of(UNSORTED_MAX) {
             self.sort();

@@ -69,7 +69,7 @@ impl<'a> Dropped<'a> {
             };
             while rows.next()? && rows.key() < end.as_slice() {
                 if rows.value().is_some() {
-                    let bytes = rows.key().len() + os::index_bytes(rows.key()) + ROW_OVERHEAD;
+                    let bytes = rows.key().len() + os::index_bytes(rows.key().len()) + ROW_OVERHEAD;
                     let large = if rows.key().len() > CELL as usize { bytes } else { 0 };
                     if bytes > self.room || large > self.room_for_large {
                         return Ok(None);

@@ -30,6 +30,8 @@ impl Writer {
             return Ok(false);
         }
         self.reclaim(cache).map_err(unwritable)?;
+        // The last step may have ended without a commit.
+        self.manifest_growth = 0;
         if self.continue_merges()? {
             return Ok(true);
         }

@@ -64,6 +64,7 @@ fn count(storage: &Storage, version: &Arc<Version>, why: &KvError) -> Result<Bit
     let mut used = Bitmap::default();
     for table in [Table::Object, Table::Chunk] {
         let (from, to) = ([table as u8], [table as u8 + 1]);
+        version.check_readable(&from, &to)?;
         let mut rows = Merge::range(storage, Reading::Segments, version.clone(), &from, &to)?;
         while rows.next()? && *rows.key() < to[..] {
             let Some(row) = rows.value() else { continue };
