@@ -525,9 +525,9 @@ impl<'a> Stage<'a> {
         self.existing(coll, oid)?.map_or(Ok(()), |slot| self.edit(slot, change))
     }
 
-    fn source(&mut self, coll: Coll, oid: &GHObject) -> Result<Onode> {
+    fn source(&mut self, coll: Coll, oid: &GHObject) -> Result<Arc<Onode>> {
         let slot = self.holds(coll, oid)?.then(|| self.slot(coll, oid)).transpose()?;
-        let found = slot.and_then(|slot| self.onode(slot)).cloned();
+        let found = slot.and_then(|slot| self.changes.slots.shared(slot));
         found.ok_or_else(|| ApplyError::NoObject(coll, oid.clone().into()).into())
     }
 

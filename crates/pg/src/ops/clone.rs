@@ -278,6 +278,7 @@ impl Exec<'_, '_> {
         // The head shares the ranges that this clone and all newer ones share.
         let mut shared: Option<IntervalSet> = None;
         for overlap in self.snapset.clone_overlap.range(snap..).map(|(_, o)| o) {
+            self.visited += 1 + overlap.num_intervals() as u64;
             match &mut shared {
                 Some(s) => s.intersection_of(overlap),
                 None => shared = Some(IntervalSet::clone(overlap)),

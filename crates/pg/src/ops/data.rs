@@ -113,6 +113,7 @@ impl Exec<'_, '_> {
         if len == 0 {
             return Ok(Vec::new());
         }
+        self.visited += len / os::BLOCK;
         let (store, coll) = (self.env.store, self.coll());
         let extents = store.extents(coll, &self.goid, offset, len).map_err(|e| self.damaged(e))?;
         // What the disk has lost at the end must not pass for a hole.

@@ -85,6 +85,8 @@ pub(super) struct Exec<'a, 'e> {
     pub wanted: Vec<ReadRange>,
     /// The bytes that the ops so far have read or written.
     pub data_bytes: u64,
+    /// The blocks and ranges that they have gone through without moving any data.
+    pub visited: u64,
 }
 
 impl<'a, 'e> Exec<'a, 'e> {
@@ -117,6 +119,7 @@ impl<'a, 'e> Exec<'a, 'e> {
             effects: Vec::new(),
             wanted: Vec::new(),
             data_bytes: 0,
+            visited: 0,
         }
     }
 

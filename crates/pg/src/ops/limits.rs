@@ -43,6 +43,8 @@ pub(super) const RETURNS_BYTES_MAX: usize = 4 << 10;
 pub(crate) const RETURN_BYTES: usize = 8;
 /// What an operation of a transaction takes besides its data, in memory and in messages, roughly.
 const OP_BYTES: u64 = 512;
+/// What a block counts as that is mapped or truncated, and a range of an overlap that a rollback goes through.
+const VISIT_BYTES: u64 = 16;
 /// An omap that is copied for a snapshot may be this many times as large as a request. A record has less than 4 GiB.
 const CLONED_OMAP_FACTOR: u64 = 4;
 /// The same for all that a write puts into one record. That has at most 4 GiB, with the attributes of up to three objects.
@@ -81,7 +83,8 @@ impl Exec<'_, '_> {
     /// Checked before each op and each write of a method, so a single read is never refused, and before a write is
     /// submitted.
     pub fn check_request_bytes(&self) -> Step {
-        if self.data_bytes <= self.env.cfg.request_bytes_max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
+        let bytes = self.data_bytes + self.visited * VISIT_BYTES;
+        if bytes <= self.env.cfg.request_bytes_max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
     }
 
     /// Checks that recovery can send each of these omap entries.

@@ -1,10 +1,11 @@
 //! Ops on a trivial map (TMAP): keys with values, and a header, stored as the data of an object. It is older than omap.
 //! librbd lists images of format 1 in one.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
 use os::TxOp;
-use sorted::SortedMap;
 use types::errno::{EEXIST, EINVAL, ENODATA, ENOENT, EOPNOTSUPP};
 
 use super::exec::{Exec, Step, decoded};
@@ -16,7 +17,7 @@ const EMPTY_IS_FINE: u8 = 1;
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tmap {
     header: Bytes,
-    keys: SortedMap<ByteStr, Bytes>,
+    keys: BTreeMap<ByteStr, Bytes>,
 }
 
 impl Encode for Tmap {
@@ -102,7 +103,7 @@ impl Exec<'_, '_> {
         self.truncate(0, 0, 0)?;
         self.omap_set_header(map.header)?;
         let bytes = map.keys.iter().map(|(k, v)| k.len() + v.len() + 8).sum();
-        self.omap_set(map.keys, bytes)
+        self.omap_set(map.keys.into_iter().collect(), bytes)
     }
 
     /// The object's map; `None` if the object is empty or does not exist.

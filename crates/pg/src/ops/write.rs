@@ -257,6 +257,7 @@ impl Exec<'_, '_> {
 
     /// Ceph: `truncate_update_size_and_usage`.
     pub fn resize(&mut self, size: u64) {
+        self.visited += self.obs.oi.size.saturating_sub(size) / os::BLOCK;
         self.stats.num_bytes += size.cast_signed() - self.obs.oi.size.cast_signed();
         self.obs.oi.size = size;
     }

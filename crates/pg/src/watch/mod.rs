@@ -236,6 +236,12 @@ impl Watches {
         self.earliest = self.objects.get(soid).into_iter().flat_map(times_due).chain(self.earliest).min();
     }
 
+    /// The same for one watch. All of an object's may be retried at once.
+    fn note_deadlines_of(&mut self, soid: &HObject, key: &WatchKey) {
+        let times = self.watch(soid, key).map(|watch| [watch.deadline, watch.record_due()]).unwrap_or_default();
+        self.earliest = times.into_iter().flatten().chain(self.earliest).min();
+    }
+
     /// Completes the notifies that have timed out and returns the watches that have expired. Each is returned once: if
     /// its object cannot be written now, the caller passes it to [`Self::retry_expiry`].
     pub fn expire(&mut self, now: Now, out: &mut Vec<Send>) -> Vec<Expired> {
@@ -288,7 +294,7 @@ impl Watches {
             watch.recorded = Some(RecordedSilence { at, absent: Duration::ZERO });
             watch.record_after = now.mono + RETRY;
         }
-        self.note_deadlines(&update.soid);
+        self.note_deadlines_of(&update.soid, &update.watch);
     }
 
     /// Discards everything at the end of an interval. Clients are not notified: they learn of it from the map.
@@ -315,7 +321,7 @@ impl Watches {
         if let Some(watch) = self.watch(&expired.soid, &expired.watch) {
             watch.deadline = Some(now.mono + RETRY);
         }
-        self.note_deadlines(&expired.soid);
+        self.note_deadlines_of(&expired.soid, &expired.watch);
     }
 
     /// Ends a watch that its object's info lacks, as that of a lost object does. If the info is only unreadable, the watch is

@@ -130,7 +130,7 @@ impl Stage<'_> {
         self.check_belongs(coll, dest)?;
         let dest = self.slot(coll, dest)?;
         self.remove(dest)?;
-        let mut clone = Onode { id: self.new_id(), patches: SortedMap::new(), ..source.clone() };
+        let mut clone = Onode { id: self.new_id(), patches: SortedMap::new(), ..Onode::clone(&source) };
         self.share(&source.inline)?;
         self.counts += Counts::chunk(&source.inline);
         // An object that shares rows has none of its own to copy.

@@ -58,6 +58,11 @@ impl Slots {
         self.slots[id.0].onode.as_deref()
     }
 
+    /// The onode as it is now. While that is kept, a change of it makes a copy.
+    pub fn shared(&self, id: SlotId) -> Option<Arc<Onode>> {
+        self.slots[id.0].onode.clone()
+    }
+
     /// Takes the onode out. Unless it is put back, the object is removed.
     pub fn take(&mut self, id: SlotId) -> Option<Arc<Onode>> {
         let onode = self.slots[id.0].onode.take()?;

@@ -118,7 +118,7 @@ fn splices_change_a_large_attribute_and_store_little() {
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "it measures time")]
-fn removing_many_attributes_takes_about_as_long_as_setting_them() {
+fn many_operations_on_an_object_with_many_attributes_take_about_as_long_as_setting_these() {
     let (_disk, store, value) = with_base();
     let name = |n: usize| format!("{n:08}").into();
     let timed = |ops| {
@@ -128,9 +128,12 @@ fn removing_many_attributes_takes_about_as_long_as_setting_them() {
     };
     let attrs = (0..200_000).map(|n| (name(n), Bytes::new())).collect();
     let setting = timed(vec![TxOp::SetAttrs { coll: COLL, oid: object(0), attrs }]);
+    let share = |n| TxOp::CloneRange { coll: COLL, oid: object(0), dest: object(1), off: n, len: 1, dest_off: n };
+    let sharing = timed((0..300).map(share).collect());
     let remove = |name| TxOp::RmAttr { coll: COLL, oid: object(0), name };
     let removing = timed((0..40_000).rev().map(name).map(remove).collect());
-    assert!(removing < 10 * setting + std::time::Duration::from_secs(1), "{removing:?} against {setting:?}");
+    let limit = 10 * setting + std::time::Duration::from_secs(1);
+    assert!(sharing.max(removing) < limit, "{sharing:?} and {removing:?} against {setting:?}");
     assert_eq!((store.attrs(COLL, &object(0)).unwrap().unwrap().len(), get(&store, 0)), (160_001, Some(value)));
     commit(&store, ["large".into(), name(50_000)].map(remove).into());
     assert_eq!((store.attrs(COLL, &object(0)).unwrap().unwrap().len(), get(&store, 0)), (159_999, None));

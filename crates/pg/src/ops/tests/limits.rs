@@ -37,6 +37,21 @@ fn a_short_request_cannot_take_any_amount_of_memory() {
 }
 
 #[test]
+fn a_short_request_cannot_take_any_amount_of_time() {
+    let mut r = Rig::new();
+    let resize = [truncate(0), truncate(8 << 20)];
+    assert_eq!(r.run("o", vec![write(0, "x"), resize[1].clone()]), 0);
+    (r.msg.snap_seq, r.msg.snaps) = (3, vec![3]);
+    assert_eq!(r.run("o", (0..2000).map(|n| write(2 * n, "x")).collect()), 0);
+    r.cfg.request_bytes_max = 1 << 20;
+    let rollback = OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 3 }, "");
+    for ops in [&[OsdOp::extent(op::MAPEXT, 0, 8 << 20, "")][..], &[rollback], &resize] {
+        let mut repeated = |times| r.run("o", std::iter::repeat_n(ops, times).flatten().cloned().collect());
+        assert_eq!([repeated(100), repeated(10)], [-EMSGSIZE, 0], "{ops:?}");
+    }
+}
+
+#[test]
 fn no_setting_makes_a_push_too_large_for_a_message() {
     let mut config = Config::daemon();
     config.set("osd_recovery_max_chunk", "1G", types::options::Source::Mon).expect("a size");

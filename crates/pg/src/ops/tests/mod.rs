@@ -288,6 +288,13 @@ fn append(data: &'static str) -> OsdOp {
     OsdOp::extent(op::APPEND, 0, data.len() as u64, data)
 }
 
+#[allow(clippy::disallowed_methods, reason = "it measures time")]
+fn time_of(work: impl FnOnce()) -> Duration {
+    let start = std::time::Instant::now();
+    work();
+    start.elapsed()
+}
+
 fn truncate(size: u64) -> OsdOp {
     OsdOp::extent(op::TRUNCATE, size, 0, "")
 }

@@ -32,6 +32,15 @@ fn a_trivial_map_is_updated_key_by_key() {
 }
 
 #[test]
+fn the_order_of_new_keys_hardly_matters_for_the_time_of_an_update() {
+    let mut commands: Vec<_> = (0..200_000).map(|n| command(b's', &format!("{n:08}"), Some(""))).collect();
+    let ascending = time_of(|| assert_eq!(Rig::new().run("o", vec![update(&commands)]), 0));
+    commands.reverse();
+    let descending = time_of(|| assert_eq!(Rig::new().run("o", vec![update(&commands)]), 0));
+    assert!(descending < 5 * ascending + Duration::from_secs(1), "{descending:?} against {ascending:?}");
+}
+
+#[test]
 fn all_updates_of_a_trivial_map_in_one_request_count() {
     let mut r = Rig::new();
     let set = |key| update(&[command(b's', key, Some("1"))]);

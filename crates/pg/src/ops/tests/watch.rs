@@ -188,6 +188,20 @@ fn watches_that_expire_together_are_removed_by_one_write() {
 }
 
 #[test]
+fn thousands_of_expired_watches_are_retried_quickly() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("")]), 0);
+    let watches = (0..20_000).map(|cookie| watch(cookie, watch_op::WATCH)).collect();
+    let adding = time_of(|| assert_eq!(r.run("o", watches), 0));
+    r.now.mono += Duration::from_secs(31);
+    let expired = r.expired();
+    let retrying = time_of(|| expired.iter().for_each(|watch| r.watches.retry_expiry(r.now, watch)));
+    assert!(retrying < adding + Duration::from_secs(1), "{retrying:?} against {adding:?}");
+    r.now.mono += Duration::from_secs(1);
+    assert_eq!(r.expired().len(), 20_000);
+}
+
+#[test]
 fn after_a_new_interval_watchers_have_to_reconnect() {
     let mut r = Rig::new();
     assert_eq!(r.run("o", vec![write_full("")]), 0);
