@@ -13,7 +13,7 @@ const PLENTY: u64 = 1 << 30;
 /// If it can grow by less than this, segments are made smaller to fit into gaps …
 const GAPS_FIRST_BELOW: u64 = 64 << 20;
 /// … of at least this size.
-const GAP_MIN: u64 = 4 * CELL;
+pub const GAP_MIN: u64 = 4 * CELL;
 /// What the rest of a commit may add to the manifest.
 const MANIFEST_MARGIN: u64 = CELL / 2;
 /// A merge frees a segment only when it has copied all of it, so it may need space for one of each run, and then some.
@@ -22,6 +22,7 @@ const SEGMENTS_PER_RESERVE: u64 = 16;
 impl Writer {
     /// Makes the segments of a small disk so small that its reserve is enough for a merge.
     pub fn fit_segments_to(&mut self, reserve: u64) {
+        self.reserve = reserve;
         let cells = (reserve / SEGMENTS_PER_RESERVE).max(GAP_MIN) / CELL;
         // The rest of the last cell is for the last row and the index.
         self.segment_bytes = self.segment_bytes.min((cells * CELL + CELL / 2) as usize);
@@ -45,6 +46,13 @@ impl Writer {
         let Some(room) = self.storage.device().room_to_grow().filter(|room| *room < PLENTY) else { return u64::MAX };
         let gap = self.cells.gaps().max().filter(|gap| room < GAPS_FIRST_BELOW && *gap >= first_row.max(GAP_MIN));
         self.room_in_one_piece(room).min(gap.unwrap_or(u64::MAX))
+    }
+
+    /// Whether a merge may write a segment of this size that has a large row. [`Self::room_to_merge`] counts gaps that are
+    /// too small for it, so such rows would take the last space at the end, without which the OSD cannot write maps.
+    pub fn may_merge_large(&self, len: u64) -> bool {
+        let Some(room) = self.storage.device().room_to_grow().filter(|room| *room < PLENTY) else { return true };
+        self.free_pieces(room.saturating_sub(self.reserve / 2)).any(|piece| piece >= len)
     }
 
     /// How much may be written of the map of used blocks, whose images are not made smaller.

@@ -2,7 +2,7 @@
 
 use super::cells::CELL;
 use super::long_keys::in_manifest;
-use super::room::MERGE_MIN;
+use super::room::{GAP_MIN, MERGE_MIN};
 use super::segment::{Builder, Segment};
 use super::version::{Older, Run, Slice};
 use super::writer::Writer;
@@ -57,7 +57,10 @@ impl RunBuilder {
 
     /// Adds a row unless there is no space for it; returns whether it did.
     pub fn try_push(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<bool, KvError> {
-        if !self.make_room(writer, key, value)? {
+        let is_large = (key.len() + value.map_or(0, <[u8]>::len)) as u64 >= GAP_MIN;
+        if !self.make_room(writer, key, value)?
+            || is_large && !writer.may_merge_large(self.segment.len_with(key, value))
+        {
             return Ok(false);
         }
         self.append(writer, key, value).map(|()| true)

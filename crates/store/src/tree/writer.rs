@@ -38,6 +38,8 @@ pub struct Writer {
     pub cells: Cells,
     /// [`SEGMENT_BYTES`], unless the disk is small or a test needs more.
     pub segment_bytes: usize,
+    /// What is kept back from data.
+    pub reserve: u64,
     /// How much was written since the last sync.
     unsynced: usize,
     /// As of the last commit.
@@ -70,6 +72,7 @@ impl Writer {
             storage,
             cells,
             segment_bytes: SEGMENT_BYTES,
+            reserve: 0,
             unsynced: 0,
             durable,
             manifest,
@@ -238,7 +241,7 @@ impl Writer {
             if !current.is_dropped(rows.key())
                 && (rows.value().is_some() || run.count_removal(&mut older, rows.key())?)
             {
-                let len = rows.key().len() + rows.value().map_or(0, <[u8]>::len);
+                let len = rows.key().len() + os::index_bytes(rows.key().len()) + rows.value().map_or(0, <[u8]>::len);
                 if len <= room && run.try_push(self, rows.key(), rows.value())? {
                     room = (room - len).min(run.room_left());
                 } else if len < CELL as usize || !Merge::has_row(&storage, current.clone(), 0..first, rows.key())? {

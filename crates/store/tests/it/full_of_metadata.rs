@@ -441,6 +441,7 @@ fn churn(seed: u64, steps: u64, key_max: usize) -> u64 {
         if rng.below(100) == 0 {
             store.close().unwrap_or_else(|why| panic!("seed {seed}, step {step}: {why}"));
             store = open(&disk);
+            write_for_osd(&store, OBJECTS).unwrap_or_else(|why| panic!("seed {seed}, step {step}: {why}"));
         }
     }
     (0..OBJECTS).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
@@ -452,8 +453,9 @@ fn churn(seed: u64, steps: u64, key_max: usize) -> u64 {
 
 #[test]
 fn whatever_a_full_raw_device_accepts_can_be_checkpointed_and_removed_again() {
-    // A merge meets a removed row that fits nowhere; the only gaps are on `block.db`; rows are larger than the gaps.
-    for seed in [20, 33, 41] {
+    // A merge meets a removed row that fits nowhere; the only gaps are on `block.db`; rows are larger than the gaps; merging
+    // such rows would leave no space for maps.
+    for seed in [20, 33, 41, 3] {
         assert!(churn(seed, 1500, 0) > 0, "seed {seed} never fills the disk");
     }
 }
