@@ -52,7 +52,7 @@ impl Writer {
     /// too small for it, so such rows would take the last space at the end, without which the OSD cannot write maps.
     pub fn may_merge_large(&self, len: u64) -> bool {
         let Some(room) = self.storage.device().room_to_grow().filter(|room| *room < PLENTY) else { return true };
-        self.free_pieces(room.saturating_sub(self.reserve / 2)).any(|piece| piece >= len)
+        self.free_pieces(room.saturating_sub(self.reserve / 4)).any(|piece| piece >= len)
     }
 
     /// How much may be written of the map of used blocks, whose images are not made smaller.

@@ -57,7 +57,8 @@ impl RunBuilder {
 
     /// Adds a row unless there is no space for it; returns whether it did.
     pub fn try_push(&mut self, writer: &mut Writer, key: &[u8], value: Option<&[u8]>) -> Result<bool, KvError> {
-        let is_large = (key.len() + value.map_or(0, <[u8]>::len)) as u64 >= GAP_MIN;
+        // A removal must not wait: nothing could remove it in turn, and only merges free what it removes.
+        let is_large = value.is_some_and(|value| (key.len() + value.len()) as u64 >= GAP_MIN);
         if !self.make_room(writer, key, value)?
             || is_large && !writer.may_merge_large(self.segment.len_with(key, value))
         {
