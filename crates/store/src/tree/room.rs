@@ -4,6 +4,7 @@
 
 use super::cells::CELL;
 use super::usage::IMAGE_BYTES_MAX;
+use super::version::Version;
 use super::writer::Writer;
 
 /// With less room, a merge would take what the next checkpoint needs.
@@ -38,6 +39,13 @@ impl Writer {
 
     pub fn has_room_to_merge(&self) -> bool {
         self.room_to_merge() >= MERGE_MIN
+    }
+
+    /// Whether the rows that mark others as removed take a good part of the space that is left. Removals are never refused, so
+    /// they would take all of it before a merge of all runs is worth it otherwise.
+    pub fn removals_fill_disk(&self, version: &Version) -> bool {
+        let bytes: u64 = version.runs.iter().map(|run| version.removed_by(run).min(run.bytes())).sum();
+        bytes >= (self.room_to_merge() / 2).max(MERGE_MIN) as u64
     }
 
     /// How large a segment may become whose first row needs so many bytes. The last free space of a disk is needed for the

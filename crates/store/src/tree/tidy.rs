@@ -64,7 +64,8 @@ impl Writer {
         }
         let goes_on = self.tidying.is_some() && next.is_merging();
         let is_needed = goes_on || self.is_merge_requested || !next.dropped.is_empty();
-        let is_worth_it = gain_min.is_some_and(|bytes| next.is_worth_merging(bytes.max(STEP_BYTES as u64)));
+        let is_worth_it = gain_min
+            .is_some_and(|bytes| next.is_worth_merging(bytes.max(STEP_BYTES as u64)) || self.removals_fill_disk(&next));
         let cut_min = gain_min.filter(|_| !self.frees_dropped).unwrap_or(0).max(STEP_BYTES as u64);
         let has_gaps = self.is_worth_cutting_to(self.cells.used(), cut_min);
         let has_merged = (is_needed || is_worth_it) && self.has_room_to_merge() && self.merge_all(&mut next)?;

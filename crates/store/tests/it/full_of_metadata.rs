@@ -467,3 +467,41 @@ fn the_same_holds_with_long_keys() {
         assert!(churn(seed, steps, key_max) > 0, "seed {seed} never fills the disk");
     }
 }
+
+/// Rows that are all key take as much again when they are marked as removed. A sixteenth of them is more than is free.
+#[test]
+fn a_disk_that_is_full_of_keys_can_be_emptied_bit_by_bit() {
+    const ROWS: u64 = 100;
+    let key = |n: u64, row: u64| {
+        let mut rng = Rng(n * ROWS + row + 1);
+        (0..32).flat_map(|_| rng.next().to_le_bytes()).collect::<Vec<u8>>().into()
+    };
+    let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
+    let (store, mut omaps) = (open(&disk), 0);
+    store.submit(0, &first_txn()).unwrap();
+    while store.statfs().available > 3 * MIB {
+        let keys = (0..ROWS).map(|row| (key(omaps, row), Bytes::new())).collect();
+        run(&store, TxOp::OmapSet { coll: COLL, oid: object(omaps), keys });
+        omaps += 1;
+    }
+    store.close().unwrap();
+    let store = open(&disk);
+    store.commit_step().unwrap();
+    for n in (100_000..).take_while(|_| store.statfs().available > MIB / 4) {
+        run(&store, write(object(n), 64 << 10));
+    }
+    store.close().unwrap();
+    let mut store = open(&disk);
+    for n in (0..omaps / 4).step_by(4) {
+        run(&store, TxOp::OmapRm { coll: COLL, oid: object(n), keys: (0..ROWS).map(|row| key(n, row)).collect() });
+        if n % 80 == 0 {
+            store.close().unwrap();
+            store = open(&disk);
+            write_for_osd(&store, 200_000).unwrap_or_else(|why| panic!("{n} of {omaps}: {why}"));
+            store.commit_step().unwrap();
+        }
+    }
+    assert!(store.statfs().available > SIZE / 32, "{:?}", store.statfs());
+    store.close().unwrap();
+    check(&disk);
+}
