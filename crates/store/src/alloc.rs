@@ -151,6 +151,17 @@ impl Allocator {
         true
     }
 
+    /// The same for all of these blocks, or else for none.
+    pub fn claim_all(&mut self, blocks: Range<Phys>) -> bool {
+        let fits = blocks.end <= self.blocks && self.used() + (blocks.end - blocks.start) <= self.blocks;
+        if !fits || self.used.next_present(blocks.clone()) < blocks.end {
+            return blocks.is_empty();
+        }
+        self.used.change(blocks.clone(), true);
+        self.mark_written(blocks.end);
+        true
+    }
+
     /// Records that all blocks before `end` have been written.
     pub fn mark_written(&mut self, end: Phys) {
         self.never_written = self.never_written.max(end.min(self.blocks));
@@ -183,10 +194,11 @@ impl Allocator {
         }
         // Blocks in use behind a limit count as well, so this errs on the safe side.
         let is_enough = |limit: Phys| limit.saturating_sub(self.used()) >= n;
+        // Overwritten data wanders through all that it may use, so the space for long runs is given up by halves.
+        let mut limits = (0..4).map(|halvings| self.blocks - ((self.blocks - self.data_end) >> halvings));
         let limit = match self.reuse_first {
             true if is_enough(self.never_written) => self.never_written,
-            _ if is_enough(self.data_end) => self.data_end,
-            _ => self.blocks,
+            _ => limits.find(|limit| is_enough(*limit)).unwrap_or(self.blocks),
         };
         let skips_holes = self.reuse_first && self.holes.len() > 0 && self.spare() >= n;
         let mut runs: Vec<Run> = Vec::new();
@@ -420,6 +432,19 @@ mod tests {
         a.alloc(99).unwrap();
         assert_eq!((a.alloc(1), a.alloc_run(a.blocks(), 99)), (Some(vec![(5, 1)]), Ok((1501, 99))));
         assert_eq!((a.alloc(1), a.alloc(1)), (Some(vec![(1500, 1)]), None));
+    }
+
+    #[test]
+    fn small_overwrites_leave_long_runs_on_a_disk_that_is_95_percent_full() {
+        let (blocks, used) = (1 << 18, 249_000);
+        let mut a = Allocator::new(blocks);
+        a.prefer_runs_at_end();
+        a.alloc(used).unwrap();
+        for n in 0..30_000 {
+            a.alloc(1).unwrap();
+            a.free((1 + n * 7919 % used, 1));
+        }
+        assert_eq!(a.alloc_run(blocks, 4096), Ok((blocks - 4096, 4096)));
     }
 
     #[test]

@@ -207,8 +207,13 @@ impl Bitmap {
 
     /// The first block from `from` on that it does not contain.
     pub fn next_absent(&self, from: u64) -> u64 {
-        let mut at = from;
-        loop {
+        self.first_absent(from..u64::MAX)
+    }
+
+    /// The same, but the search ends with the range. The result is not in it if all of it is there.
+    fn first_absent(&self, blocks: Range<u64>) -> u64 {
+        let mut at = blocks.start;
+        while at < blocks.end {
             let (page, word, _) = place(at);
             if self.page(page).is_full() {
                 at = (at / PAGE + 1) * PAGE;
@@ -220,6 +225,30 @@ impl Bitmap {
             }
             at = (at / 64 + 1) * 64;
         }
+        at
+    }
+
+    /// The first block in a range that it contains, or else the range's end.
+    pub fn next_present(&self, blocks: Range<u64>) -> u64 {
+        let mut at = blocks.start;
+        while at < blocks.end {
+            let (page, word, _) = place(at);
+            match self.page(page).word(word) >> (at % 64) {
+                0 if self.page(page).used == 0 => at = (at / PAGE + 1) * PAGE,
+                0 => at = (at / 64 + 1) * 64,
+                bits => return blocks.end.min(at + u64::from(bits.trailing_zeros())),
+            }
+        }
+        blocks.end
+    }
+
+    /// The runs of blocks in a range that it does not contain.
+    pub fn absent_runs(&self, blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        let run_from = move |at: u64| {
+            let first = self.first_absent(at..blocks.end);
+            (first < blocks.end).then(|| first..self.next_present(first..blocks.end))
+        };
+        std::iter::successors(run_from(blocks.start), move |last| run_from(last.end))
     }
 
     /// Whether it contains none of the 64 blocks from `64 * n` on.
@@ -365,6 +394,21 @@ mod tests {
         move |n| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) % n
+        }
+    }
+
+    #[test]
+    fn absent_runs_are_those_that_single_blocks_show() {
+        let (mut set, mut below) = (Bitmap::default(), random());
+        set.change(PAGE..2 * PAGE + 70, true);
+        for _ in 0..3000 {
+            let first = below(PAGE);
+            set.change(first..first + below(130), true);
+        }
+        for range in [0..4 * PAGE + 5, 77..1000, PAGE..PAGE + 9, 3 * PAGE + 1..3 * PAGE + 3, 5..5] {
+            let absent: Vec<u64> = range.clone().filter(|block| !set.contains(*block)).collect();
+            let runs = absent.chunk_by(|a, b| a + 1 == *b).map(|run| run[0]..run[0] + run.len() as u64);
+            assert!(set.absent_runs(range.clone()).eq(runs), "{range:?}");
         }
     }
 

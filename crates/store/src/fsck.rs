@@ -358,8 +358,8 @@ impl Check<'_> {
             }
         };
         // Raw devices have more in them than objects.
-        let reserved = self.devices.layout.reserved().into_iter().flatten();
-        let claimed_twice = reserved.filter(|block| *block != 0 && !used.insert(*block)).count();
+        let reserved = self.devices.layout.reserved().into_iter().map(|blocks| blocks.start.max(1)..blocks.end);
+        let claimed_twice = reserved.filter(|run| run.start + used.change(run.clone(), true) < run.end).count();
         used.insert(0);
         if claimed_twice > 0 || used != *self.used.alloc.bitmap() {
             self.report(

@@ -178,6 +178,14 @@ mod tests {
         assert!(!discards.run(&*disk.block, &free), "100 blocks are not worth it");
     }
 
+    /// Block by block, this takes hours.
+    #[test]
+    fn the_free_space_of_a_large_device_is_found_quickly() {
+        let free = SharedAllocator::new(Allocator::new(1 << 33));
+        let runs = free.take_free(0..u64::MAX, RUN_MIN);
+        assert_eq!((runs.len(), free.lock().used()), (1, 1 << 33));
+    }
+
     #[test]
     fn nobody_gets_blocks_while_they_are_being_discarded() {
         let (discards, free) = (Discards::default(), SharedAllocator::new(Allocator::new(10 * RANGE)));

@@ -239,6 +239,11 @@ impl Segments {
         fixed + map.on_main + blocks_on_main(&map.dropped)
     }
 
+    /// The metadata grows in steps of this size.
+    pub fn segment_bytes(&self) -> u64 {
+        self.segment * BLOCK
+    }
+
     /// How much the metadata can grow if this much stays free on the main device.
     pub fn room_keeping(&self, bytes: u64) -> u64 {
         let room = |(on, kept): (Role, u64)| {
@@ -460,13 +465,14 @@ fn fixed(label: &Label) -> Vec<Range<u64>> {
 
 /// Marks ranges of blocks as in use by something other than object data.
 pub fn claim(free: &mut Allocator, ranges: impl IntoIterator<Item = Range<u64>>) -> io::Result<()> {
-    for block in ranges.into_iter().flatten() {
-        if !free.claim(block) {
+    for blocks in ranges {
+        if !free.claim_all(blocks.clone()) {
+            let block = free.bitmap().next_present(blocks.start..blocks.end - 1);
             let why =
                 format!("block {block} belongs to the metadata and to something else, or is beyond the device's end");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
-        free.set_reserved(|reserved| reserved + 1);
+        free.set_reserved(|reserved| reserved + (blocks.end - blocks.start));
     }
     Ok(())
 }

@@ -71,15 +71,9 @@ impl SharedAllocator {
     /// Takes the free runs of a range that have at least `min` blocks.
     pub fn take_free(&self, range: Range<u64>, min: u64) -> Vec<Range<u64>> {
         let mut free = self.lock();
-        let mut runs: Vec<Range<u64>> = Vec::new();
-        for block in range.filter(|block| free.claim(*block)) {
-            match runs.last_mut() {
-                Some(run) if run.end == block => run.end += 1,
-                _ => runs.push(block..block + 1),
-            }
-        }
-        let (long, short): (Vec<_>, Vec<_>) = runs.into_iter().partition(|run| run.end - run.start >= min);
-        short.iter().for_each(|blocks| free.free(run(blocks)));
+        let runs = free.bitmap().absent_runs(range.start..range.end.min(free.blocks()));
+        let mut long: Vec<_> = runs.filter(|run| run.end - run.start >= min).collect();
+        long.retain(|run| free.claim_all(run.clone()));
         let taken: u64 = long.iter().map(|run| run.end - run.start).sum();
         free.set_reserved(|reserved| reserved + taken);
         long
