@@ -10,6 +10,7 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -97,6 +98,8 @@ pub struct Committer {
     pace: Mutex<Pace>,
     /// Without threads: what was committed to make room, and is reported by the next [`Self::step`].
     unreported: Mutex<Vec<u64>>,
+    /// [`Layout::is_fragmented`], as of the last step of tidying.
+    was_fragmented: AtomicBool,
 }
 
 /// A durable batch.
@@ -163,6 +166,7 @@ impl Committer {
             progress_count: Mutex::new(0),
             pace: Mutex::default(),
             unreported: Mutex::default(),
+            was_fragmented: AtomicBool::new(false),
         }
     }
 
@@ -418,13 +422,21 @@ impl Committer {
         if self.shared.compaction.begins(|| self.oldest_frozen().map(|overlay| overlay.last_txn)) {
             base.request_compaction();
         }
-        let gain_min = self.shared.shortage().or_else(|| self.shared.spillover());
+        let layout = &self.shared.devices.layout;
+        let is_fragmented = layout.is_fragmented();
+        // No write is admitted that would continue the merges, and nothing counts the rows that others have replaced.
+        if !self.was_fragmented.swap(is_fragmented, Ordering::Relaxed) && is_fragmented {
+            tracing::warn!(
+                "free space is too fragmented for metadata to grow: the OSD counts as full, and compacts it"
+            );
+            base.request_compaction();
+        }
+        let gain_min = [self.shared.shortage(), self.shared.spillover()].into_iter().flatten().min();
         let tidied = base.tidy(gain_min).map_err(|e| self.fail("metadata cannot be merged", e))?;
         if tidied {
             base.refresh().map_err(|e| self.fail("a checkpoint cannot be read", e))?;
             return Ok(true);
         }
-        let layout = &self.shared.devices.layout;
         let moved = layout.move_metadata_back().map_err(|e| self.fail("metadata cannot be moved to `block.db`", e))?;
         if !moved {
             self.shared.compaction.end();
@@ -437,11 +449,12 @@ impl Committer {
     fn freeze_if_short_of_space(&self, next_txn: u64) {
         let is_nearly_full = self.shared.shortage().is_some();
         if is_nearly_full || self.shared.spillover().is_some() {
+            let may_refuse_writes = is_nearly_full && self.shared.is_close_to_full();
             let mut state = self.shared.write_state();
             let is_idle = state.next_txn == next_txn;
             let has_drops = state.layers.active.drops(Table::Omap).next().is_some();
             // A spillover may last for good, so it must not cost a busy store more checkpoints.
-            if is_idle && has_drops || is_nearly_full && (is_idle || has_drops) {
+            if has_drops && (is_idle || is_nearly_full) || is_idle && may_refuse_writes {
                 state.freeze();
             }
         }

@@ -405,7 +405,14 @@ impl Shared {
         (available < total / 8).then_some(gain_min)
     }
 
-    /// The same if metadata has overflowed its device. That may last for good, so only a large gain is worth a merge of all of it.
+    /// Whether writes may soon stop for lack of space. A large disk can stay above seven eighths for good, and each of its
+    /// checkpoints writes a manifest of several MiB.
+    pub fn is_close_to_full(&self) -> bool {
+        let Statfs { available, total, .. } = self.statfs();
+        available < (total / 16).max(16 << 30)
+    }
+
+    /// As [`Self::shortage`], if metadata has overflowed its device. That may last for good, so only a large gain is worth a merge of all of it.
     pub fn spillover(&self) -> Option<u64> {
         (self.devices.layout.faster_devices().spilled > 0).then(|| self.devices.kv.len() / 4)
     }
@@ -448,7 +455,13 @@ impl Shared {
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
     /// the reserve.
     pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
-        self.spare_blocks_keeping(state, if self.options.uses_last_blocks { 0 } else { reserve(self.size) / 8 })
+        let kept = match &self.devices.layout {
+            _ if self.options.uses_last_blocks => 0,
+            // Less than a segment is of no use to metadata, and may be all that it has left.
+            Layout::Raw(segments) if segments.segment_bytes() > reserve(self.size) / 8 => KEPT_FOR_TOOLS,
+            _ => reserve(self.size) / 8,
+        };
+        self.spare_blocks_keeping(state, kept)
     }
 
     /// The same for spilled changes. They stay until a checkpoint has written them again as rows, which may be too large for
@@ -530,6 +543,9 @@ const LOG_MIN: u64 = 4 << 20;
 const ROWS_CHECKED_MIN: u64 = 32 << 10;
 /// How many of the largest records the log has space for.
 const RECORDS_PER_LOG: u64 = 8;
+
+/// What even the OSD's own objects leave free, so that a tool can make room.
+const KEPT_FOR_TOOLS: u64 = 256 << 10;
 
 /// Space that only checkpoints and deletes may use, so that they work on a full disk.
 pub fn reserve(size: u64) -> u64 {

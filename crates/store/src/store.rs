@@ -660,6 +660,9 @@ impl Drop for Store {
 }
 
 #[cfg(test)]
+mod large_disk_tests;
+
+#[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use os::{Coll, ObjectRead, TxOp};

@@ -1,0 +1,102 @@
+//! Raw devices of a realistic size, on which the store's thresholds have other proportions than on small ones. Nearly all of
+//! their space only passes for being in use.
+
+use bytes::Bytes;
+use os::{Coll, ObjectRead, TxOp};
+use types::{GHObject, HObject};
+
+use super::*;
+use crate::Role;
+use crate::sim::SimDisk;
+
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+const COLL: Coll = Coll::Meta;
+
+fn new_disk(others: &[(Role, u64)]) -> SimDisk {
+    let disk = SimDisk::raw(1024 * GIB, 16 * MIB, others);
+    let store = open(&disk, GIB);
+    run(&store, TxOp::MkColl { coll: COLL, bits: 0 });
+    store.close().unwrap();
+    disk
+}
+
+fn open(disk: &SimDisk, free: u64) -> Store {
+    let (devices, superblock) = disk.raw_devices().unwrap();
+    let store = Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap();
+    let mut state = store.reader.shared.write_state();
+    let taken = superblock.size / BLOCK - state.alloc.lock().used() - free / BLOCK;
+    state.alloc.lock().set_promised(|_| taken);
+    state.unowned += taken;
+    drop(state);
+    store
+}
+
+fn run(store: &Store, op: TxOp) {
+    store.submit(0, &Transaction { ops: vec![op] }).unwrap();
+    store.commit_step().unwrap();
+}
+
+fn object(n: u32) -> GHObject {
+    HObject { oid: n.to_string().as_str().into(), pool: -1, ..HObject::default() }.into()
+}
+
+/// Gives each of these objects an omap entry of 512 KiB that does not compress.
+fn set_rows(store: &Store, objects: std::ops::Range<u32>) {
+    let states = std::iter::successors(Some(1_u64), |n| Some(n.wrapping_mul(6_364_136_223_846_793_005) + 2));
+    let value: Bytes = states.take(512 << 10).map(|n| (n >> 40) as u8).collect();
+    for oid in objects.map(object) {
+        run(store, TxOp::OmapSet { coll: COLL, oid, keys: [("key".into(), value.clone())].into() });
+    }
+}
+
+#[test]
+fn maps_get_the_space_that_is_too_small_for_metadata_to_grow() {
+    let data = vec![1; MIB as usize].into();
+    run(&open(&new_disk(&[]), 4 * MIB), TxOp::Write { coll: COLL, oid: object(0), off: 0, data, fadvise: 0 });
+}
+
+#[test]
+fn an_idle_store_makes_no_checkpoint_while_much_space_is_left() {
+    let makes_checkpoint = |free| {
+        let store = open(&new_disk(&[]), free);
+        let mark = || store.reader.shared.read_state().layers.base.mark().unwrap();
+        let before = mark();
+        run(&store, TxOp::Touch { coll: COLL, oid: object(0) });
+        store.commit_step().unwrap();
+        mark() != before
+    };
+    assert_eq!([110 * GIB, 40 * GIB].map(makes_checkpoint), [false, true]);
+}
+
+#[test]
+fn metadata_returns_to_its_own_device_although_the_main_one_is_nearly_full() {
+    let store = open(&new_disk(&[(Role::Db, 64 * MIB)]), 110 * GIB);
+    let spilled = || store.reader.shared.devices.layout.faster_devices().spilled;
+    let checkpoint = || {
+        store.committer.flush().unwrap();
+        store.commit_step().unwrap();
+    };
+    set_rows(&store, 0..80);
+    checkpoint();
+    assert!(spilled() > 0);
+    (0..70).for_each(|n| run(&store, TxOp::OmapRm { coll: COLL, oid: object(n), keys: vec!["key".into()] }));
+    checkpoint();
+    assert_eq!((spilled(), store.whole_omap(COLL, &object(79)).unwrap().len()), (0, 1));
+}
+
+#[test]
+fn replaced_rows_are_given_back_if_the_list_of_the_metadatas_space_is_full() {
+    let store = open(&new_disk(&[]), 50 * GIB);
+    for _ in 0..2 {
+        set_rows(&store, 0..12);
+        store.committer.flush().unwrap();
+    }
+    store.commit_step().unwrap();
+    let devices = &store.reader.shared.devices;
+    let Layout::Raw(segments) = &devices.layout else { unreachable!() };
+    segments.relabel(|label| _ = label.superblock.meta.insert("filler".into(), "x".repeat(800_000))).unwrap();
+    assert_eq!(store.statfs().available, 0);
+    store.commit_step().unwrap();
+    assert!(devices.kv.len() < 8 * MIB, "{} for rows of 6 MiB", devices.kv.len());
+}
