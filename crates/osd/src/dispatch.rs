@@ -30,7 +30,7 @@ impl Osd {
         }
         let from_mon = self.mon.conn() == Some(conn);
         match msg.body {
-            Body::MOSDMap(m) if from_mon => self.new_maps(cx, &m, true),
+            Body::MOSDMap(m) if from_mon => self.maps_from_monitor(cx, m),
             Body::MOSDPGCreate2(m) if from_mon => self.pg_creates_requested(cx, &m),
             Body::MMgrMap(m) if from_mon => self.new_mgr_map(cx, m.map),
             Body::MLogAck(m) if from_mon => self.cluster_log.acknowledged(m.last),

@@ -32,6 +32,7 @@ fn modified(m: &MOSDMap, epoch: Epoch) -> Option<UTime> {
 impl Osd {
     /// To be called when a session with a monitor begins: the OSD must not be marked up before it has compared the maps.
     pub(crate) fn await_first_map(&mut self, cx: &Cx) {
+        self.map_backlog.forget_waiting();
         self.cluster_maps.awaited_until = Some(cx.now.mono + FIRST_MAP_TIMEOUT);
     }
 

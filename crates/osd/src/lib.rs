@@ -35,6 +35,7 @@ mod forked_maps;
 mod fullness;
 mod heartbeat;
 mod inspect;
+mod map_backlog;
 mod map_updates;
 mod maps;
 mod markdowns;
@@ -159,6 +160,7 @@ pub struct Osd {
     mgr: mgr_session::MgrSession,
     maps: Option<Maps>,
     cluster_maps: map_updates::ClusterMaps,
+    map_backlog: map_backlog::MapBacklog,
     conns: BTreeMap<ConnId, sessions::Conn>,
     heartbeats: Heartbeats,
     heartbeat_peers_changed: bool,
@@ -231,6 +233,7 @@ impl Osd {
             mgr: mgr_session::MgrSession::default(),
             maps: None,
             cluster_maps: map_updates::ClusterMaps::default(),
+            map_backlog: map_backlog::MapBacklog::default(),
             conns: BTreeMap::new(),
             heartbeats: Heartbeats::new(&cfg, setup.whoami),
             heartbeat_peers_changed: false,
@@ -404,8 +407,12 @@ impl Node for Osd {
             Input::Load(load) => self.scrubs.set_load(load),
             Input::Wake => self.wake(cx),
             Input::Continue => {
+                self.take_waiting_maps(cx);
                 self.run_next_pg(cx);
                 self.delete_some(cx);
+                if self.pg_creates.is_runnable() {
+                    self.create_requested_pgs(cx);
+                }
             }
             Input::Shutdown => self.shutdown(cx),
             Input::StoreFailed { why } => self.store_failed(cx, &why),
@@ -452,6 +459,9 @@ impl Node for Osd {
     }
 
     fn runnable(&self) -> bool {
-        !self.run_queue.is_empty() || self.removals.is_runnable()
+        !self.run_queue.is_empty()
+            || self.removals.is_runnable()
+            || self.pg_creates.is_runnable()
+            || self.map_backlog.is_runnable()
     }
 }

@@ -54,6 +54,9 @@ impl Osd {
 
     /// A message had later maps but not the next one, or one that cannot be used.
     fn next_map_left_out(&mut self, cx: &mut Cx, from_mon: bool) {
+        if !from_mon && self.map_backlog.has_waiting() {
+            return;
+        }
         self.cluster_maps.gaps += u32::from(from_mon);
         if self.cluster_maps.gaps < GAPS_MAX {
             return self.request_next_maps(cx);
@@ -114,7 +117,10 @@ impl Osd {
         }
         (self.cluster_maps.full_requested, self.cluster_maps.gaps) = (false, 0);
         self.notice_outdated_store(cx, &mut added.txn);
-        self.mon_requests.maps_stored = Some(self.submit_own(cx, added.txn));
+        let bytes = added.txn.data_len();
+        let token = self.submit_own(cx, added.txn);
+        self.mon_requests.maps_stored = Some(token);
+        self.map_backlog.submitted(token, bytes);
         // The next session begins with our newest map again.
         self.mon.sub_got("osdmap", (self.epoch() - 1).into());
         self.heartbeat_peers_changed = true;
@@ -239,7 +245,8 @@ mod tests {
         let (osd, store) = osd();
         let mut osd = learn(learn(osd, &store, with_pool(), 1).0, &store, led_by(3, 0), 1).0;
         let cx = &mut Cx { now: at(2), store: &store, out: &mut Vec::new() };
-        osd.create_pg(cx, PgId::new(1, 0).into(), 2, UTime::default());
+        let id = PgId::new(1, 0).into();
+        osd.create_pg(cx, id, pg::EarlyHistory::new(id, 2, UTime::default()));
         osd.mon.set_mons(vec![monclient::MonAddr { rank: 0, addrs: Default::default() }]);
         osd.mon.start(cx.now, cx.out);
         assert!(osd.mon.connected(ConnId(1), &peer(EntityName::mon(0), ""), cx.out));

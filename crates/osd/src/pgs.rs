@@ -202,6 +202,7 @@ impl Osd {
     pub(crate) fn committed(&mut self, cx: &mut Cx, token: Token) {
         self.disk_latency.committed(token, cx.now.mono);
         self.removals.committed(token);
+        self.map_backlog.committed(token);
         while let Some((submitted, owner)) = self.submitted.front().copied() {
             if submitted > token {
                 break;

@@ -1,44 +1,26 @@
 //! Creating a PG, because the monitors or a peer say that it should exist, and loading one from the store.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use messages::{Body, Message};
 use node::Level;
 use os::{Coll, ObjectRead, TxOp};
 use osdmap::OsdMap;
-use types::{EVersion, Epoch, GHObject, HObject, ObjectInfo, PastIntervals, PgHistory, PgInfo, SpgId, UTime};
+use types::{EVersion, Epoch, GHObject, HObject, ObjectInfo, PgInfo, SpgId};
 
 use crate::copy::PgCopy;
+use crate::early_history::EarlyHistory;
 use crate::env::Env;
-use crate::interval::{UpActing, is_new_interval, note_past_interval};
 use crate::object::OI_ATTR;
 use crate::persist::{self, Dirty};
 use crate::pg::{LoadError, Pg};
 
 impl Pg {
-    /// Creates a PG for the monitors (`MOSDPGCreate2`), which first wanted it in epoch `created`. It starts at
-    /// `env.map`, which may be later: `maps` provides the maps in between, to find the intervals since then (Ceph:
-    /// OSD::build_initial_pg_history).
-    pub fn create(
-        id: SpgId,
-        env: &mut Env,
-        created: Epoch,
-        stamp: UTime,
-        maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>,
-    ) -> Self {
-        let history = PgHistory {
-            epoch_created: created,
-            epoch_pool_created: created,
-            same_up_since: created,
-            same_interval_since: created,
-            same_primary_since: created,
-            last_scrub_stamp: stamp,
-            last_deep_scrub_stamp: stamp,
-            last_clean_scrub_stamp: stamp,
-            ..PgHistory::default()
-        };
-        Self::create_with(id, env, (history, PastIntervals::default()), None, created, maps)
+    /// Creates a PG for the monitors (`MOSDPGCreate2`). It starts at `env.map`; `maps` provides those up to there that its
+    /// history has not seen.
+    pub fn create(early: EarlyHistory, env: &mut Env, maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>) -> Self {
+        Self::create_with(early, env, None, maps)
     }
 
     /// Creates a PG because a peer's message (see [`crate::stray_message`]) assumes that it exists. As in
@@ -52,51 +34,28 @@ impl Pg {
         maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>,
     ) -> Self {
         let epoch = crate::route::creation_epoch(msg).unwrap_or(env.map.epoch);
-        let known = match &msg.body {
+        let (history, past) = match &msg.body {
             Body::MOSDPGNotify2(m) => (m.notify.info.history.clone(), m.notify.past_intervals.clone()),
             Body::MOSDPGLog(m) => (m.info.history.clone(), m.past_intervals.clone()),
             _ => Default::default(),
         };
-        Self::create_with(id, env, known, remains, epoch, maps)
+        Self::create_with(EarlyHistory::as_of(id, epoch, history, past), env, remains, maps)
     }
 
-    /// Creates an empty PG with the history as of epoch `since`, and brings it to `env.map`.
+    /// Creates an empty PG, and brings it to `env.map`.
     fn create_with(
-        id: SpgId,
+        mut early: EarlyHistory,
         env: &mut Env,
-        (mut history, mut past): (PgHistory, PastIntervals),
         remains: Option<PgInfo>,
-        since: Epoch,
         maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>,
     ) -> Self {
-        let mut reset = since.min(env.map.epoch);
-        let mut last: Option<(Arc<OsdMap>, UpActing)> = None;
-        for map in (since..=env.map.epoch).filter_map(maps).filter(|m| m.pool(id.pgid.pool).is_some()) {
-            let now = UpActing::of(&map, id.pgid);
-            if let Some((before, was)) = &last
-                && is_new_interval(was, &now, before, &map, id.pgid)
-            {
-                note_past_interval(&mut past, was, &history, before, map.epoch, id.pgid);
-                reset = map.epoch;
-                history.same_interval_since = map.epoch;
-                let pg_num = |map: &OsdMap| map.pool(id.pgid.pool).map_or(0, |p| p.pg_num);
-                if id.pgid.is_split(pg_num(before), pg_num(&map)) {
-                    history.last_epoch_split = map.epoch;
-                }
-                if was.up != now.up || was.up_primary != now.up_primary {
-                    history.same_up_since = map.epoch;
-                }
-                if was.acting_primary != now.acting_primary {
-                    history.same_primary_since = map.epoch;
-                }
-            }
-            last = Some((map, now));
-        }
+        (early.next_epoch()..=env.map.epoch).for_each(|epoch| early.advance(maps(epoch)));
+        let EarlyHistory { id, history, past, reset, .. } = early;
         let has_remains = remains.is_some();
         let info = PgInfo { history, ..remains.unwrap_or_else(|| PgInfo::new(id)) };
         let mut pg = PgCopy::new(id, env, info);
         pg.past = past;
-        pg.last_peering_reset = reset;
+        pg.last_peering_reset = reset.min(env.map.epoch);
         match has_remains {
             true => pg.reuse_collection(),
             false => pg.make_collections(),
@@ -177,13 +136,13 @@ impl PgCopy {
     ///
     /// The opposite is no error: a bad copy counts as missing although it has the right version.
     fn verify_missing(&mut self, env: &mut Env) {
-        let mut seen = BTreeSet::new();
+        let since = self.log.after(self.info.last_complete);
+        let written = since.filter(|e| !e.is_error() && e.soid <= self.info.last_backfill);
+        // In the order of the store, since there can be thousands to read from a hard disk.
+        let mut newest = BTreeMap::new();
+        newest.extend(written.map(|e| (&e.soid, e)));
         let mut wrong = Vec::new();
-        let since = self.log.after(self.info.last_complete).rev();
-        for e in since.filter(|e| !e.is_error() && e.soid <= self.info.last_backfill) {
-            if !seen.insert(&e.soid) || self.missing.contains(&e.soid) {
-                continue;
-            }
+        for e in newest.into_values().filter(|e| !self.missing.contains(&e.soid)) {
             // One that cannot be read is repaired like any other damaged object.
             let Ok(stored) = self.stored_version(env.store, &e.soid) else { continue };
             let is_here = if e.is_delete() { stored.is_none() } else { stored.is_some_and(|v| v >= e.version) };

@@ -51,7 +51,13 @@ impl Pg {
 
     /// The PG has advanced to the newest map at hand: acts on it.
     pub fn activate_map(&mut self, env: &mut Env) {
+        let is_stale = self.pg.map.epoch - self.pg.persisted_epoch > env.cfg.epoch_persisted_max_stale;
         if !self.has_part() {
+            // A deletion can wait for long, and the OSD keeps all maps since the stored epoch.
+            if is_stale && self.is_deleting() && !self.is_removed() {
+                self.note_epoch_of_removal(self.pg.map.epoch);
+                self.finish(env);
+            }
             return self.answer_while_deleting(env);
         }
         if self.state_name() == "Reset" {
@@ -63,7 +69,7 @@ impl Pg {
                 Role::Deleting(_) | Role::Failed => (),
             }
         }
-        if self.pg.map.epoch - self.pg.persisted_epoch > env.cfg.epoch_persisted_max_stale {
+        if is_stale {
             self.pg.dirty.epoch = true;
         }
         self.finish(env);

@@ -170,8 +170,8 @@ impl Pg {
         }
     }
 
-    /// A copy that is being deleted was split or merged: stores the epoch, so that this is not repeated after a
-    /// restart.
+    /// Stores the epoch of a copy that is being deleted, so that a restart does not repeat the maps before it, with their
+    /// splits and merges.
     pub(crate) fn note_epoch_of_removal(&mut self, epoch: Epoch) {
         if self.is_deleting() {
             self.pg.persisted_epoch = epoch;

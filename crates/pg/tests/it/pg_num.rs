@@ -84,6 +84,18 @@ fn deleting_slowly() -> (Cluster, OsdId) {
     (c, from)
 }
 
+/// Otherwise its OSD would keep all maps meanwhile, and read them again at a start.
+#[test]
+fn a_copy_that_is_being_deleted_stores_newer_epochs() {
+    let (mut c, from) = deleting_slowly();
+    let before = c.pg(from).unwrap().stored_at();
+    for _ in 0..=c.cfg.epoch_persisted_max_stale {
+        c.next_map(|_, _| ());
+    }
+    c.settle();
+    assert!(c.pg(from).is_some_and(|pg| pg.is_deleting() && pg.stored_at() > before));
+}
+
 #[test]
 fn a_copy_that_is_split_while_it_is_being_deleted_is_deleted_to_the_end() {
     let (mut c, from) = deleting_slowly();

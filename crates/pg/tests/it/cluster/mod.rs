@@ -273,7 +273,7 @@ impl Cluster {
         let (created, maps) = (map.epoch, self.maps.clone());
         let lookup = move |e: Epoch| maps.get(e as usize).cloned();
         self.with_env(primary, &map, |host, env| {
-            host.pg = Some(Pg::create(pgid(), env, created, UTime { sec: 7, nsec: 0 }, &lookup));
+            host.pg = Some(Pg::create(pg::EarlyHistory::new(pgid(), created, UTime { sec: 7, nsec: 0 }), env, &lookup));
         });
         self.with_pg(primary, Pg::activate_map);
     }

@@ -1,0 +1,101 @@
+//! Keeps an OSD that lacks thousands of maps from taking them faster than its disk stores them.
+//!
+//! A monitor sends all of them at once. Each small incremental becomes a full map, which stays in memory until it has committed.
+
+use std::collections::VecDeque;
+
+use messages::MOSDMap;
+use node::Token;
+
+use crate::Osd;
+use crate::context::Cx;
+
+/// With so many bytes of maps uncommitted, further ones wait.
+const UNCOMMITTED_MAX: usize = 16 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct MapBacklog {
+    /// Messages of the current session with a monitor.
+    waiting: VecDeque<MOSDMap>,
+    /// Transactions with maps, and their sizes.
+    uncommitted: VecDeque<(Token, usize)>,
+    uncommitted_bytes: usize,
+}
+
+impl MapBacklog {
+    pub fn submitted(&mut self, token: Token, bytes: usize) {
+        self.uncommitted.push_back((token, bytes));
+        self.uncommitted_bytes += bytes;
+    }
+
+    pub fn committed(&mut self, up_to: Token) {
+        while let Some((_, bytes)) = self.uncommitted.pop_front_if(|(token, _)| *token <= up_to) {
+            self.uncommitted_bytes -= bytes;
+        }
+    }
+
+    /// A new session begins with the maps after ours.
+    pub fn forget_waiting(&mut self) {
+        self.waiting.clear();
+    }
+
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub fn is_runnable(&self) -> bool {
+        self.has_waiting() && self.uncommitted_bytes < UNCOMMITTED_MAX
+    }
+}
+
+impl Osd {
+    pub(crate) fn maps_from_monitor(&mut self, cx: &mut Cx, m: MOSDMap) {
+        self.map_backlog.waiting.push_back(m);
+        self.take_waiting_maps(cx);
+    }
+
+    /// Handles the next message, if the disk has kept up.
+    pub(crate) fn take_waiting_maps(&mut self, cx: &mut Cx) {
+        if self.map_backlog.is_runnable()
+            && let Some(m) = self.map_backlog.waiting.pop_front()
+        {
+            self.new_maps(cx, &m, true);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use node::{Input, Node, Output};
+    use osdmap::Incremental;
+    use types::{Uuid, features};
+
+    use super::*;
+    use crate::testing::{at, osd};
+
+    #[test]
+    fn maps_are_taken_no_faster_than_they_commit() {
+        let ((mut osd, store), mut out) = (osd(), Vec::new());
+        osd.plan_tick(at(1));
+        for epoch in 2..=60 {
+            let mut inc = Incremental::new(Uuid::default(), epoch);
+            inc.new_max_osd = Some(4000);
+            let incremental_maps = [(epoch, denc::to_bytes(&inc, features::ALL))].into();
+            let m = MOSDMap { incremental_maps, newest_map: 60, ..MOSDMap::default() };
+            osd.maps_from_monitor(&mut Cx { now: at(1), store: &store, out: &mut out }, m);
+        }
+        while osd.epoch() < 60 {
+            let submitted = out.drain(..).filter_map(|o| match o {
+                Output::Submit { token, txn } => Some((token, txn.data_len())),
+                _ => None,
+            });
+            let (tokens, sizes): (Vec<_>, Vec<_>) = submitted.unzip();
+            assert!((UNCOMMITTED_MAX..UNCOMMITTED_MAX + (1 << 20)).contains(&sizes.iter().sum()), "{sizes:?}");
+            assert!(!osd.runnable());
+            osd.handle(at(1), &store, Input::Committed(*tokens.last().unwrap()), &mut out);
+            while osd.runnable() {
+                osd.handle(at(1), &store, Input::Continue, &mut out);
+            }
+        }
+    }
+}
