@@ -60,11 +60,27 @@ pub(crate) fn clone_subsets(
 
 /// The ranges that a clone shares with the head.
 pub(crate) fn shared_with_head(set: &SnapSet, clone: SnapId) -> IntervalSet {
-    let mut shared = whole(set.clone_size.get(&clone).copied().unwrap_or(0));
-    for overlap in set.clone_overlap.range(clone..).map(|(_, o)| o) {
-        shared.intersection_of(overlap);
+    let Some(size) = set.clone_size.get(&clone).filter(|_| set.clone_overlap.contains_key(&clone)) else {
+        return IntervalSet::new();
+    };
+    let overlaps: Vec<&IntervalSet> = set.clone_overlap.range(clone..).map(|(_, overlap)| &**overlap).collect();
+    in_all(&overlaps, *size)
+}
+
+/// The ranges below `size` that all overlaps have. It goes by halves: one after the other, the ranges of a fragmented overlap
+/// would be copied for each of thousands of others.
+fn in_all(overlaps: &[&IntervalSet], size: u64) -> IntervalSet {
+    if overlaps.len() < 2 {
+        let mut shared = whole(size);
+        overlaps.iter().for_each(|overlap| shared.intersection_of(overlap));
+        return shared;
     }
-    if set.clone_overlap.contains_key(&clone) { shared } else { IntervalSet::new() }
+    let (near, far) = overlaps.split_at(overlaps.len() / 2);
+    let mut shared = in_all(near, size);
+    if !shared.is_empty() {
+        shared.intersection_of(&in_all(far, size));
+    }
+    shared
 }
 
 fn whole(size: u64) -> IntervalSet {
@@ -93,13 +109,12 @@ impl Subsets {
     ) {
         let mut members = neighbours.clone().map(|(member, _)| soid.with_snap(member)).enumerate();
         let Some((distance, nearest)) = members.find(|(_, member)| has(member)) else { return };
-        let mut shared = whole(size);
-        for (_, overlap_of) in neighbours.take(distance + 1) {
-            let Some(overlap) = set.clone_overlap.get(&overlap_of) else { return };
-            shared.intersection_of(overlap);
-            if shared.is_empty() {
-                return;
-            }
+        let overlaps =
+            neighbours.take(distance + 1).map(|(_, of)| set.clone_overlap.get(&of).map(|overlap| &**overlap));
+        let Some(overlaps) = overlaps.collect::<Option<Vec<_>>>() else { return };
+        let mut shared = in_all(&overlaps, size);
+        if shared.is_empty() {
+            return;
         }
         // Another member may already provide a part. A block that is put together from two would be shared with neither.
         for other in self.clones.values_mut() {
@@ -208,6 +223,20 @@ mod tests {
         assert_eq!(got.clones, [(soid(SNAP_HEAD), ranges(&[(0, 10), (30, 70)]))].into());
         assert_eq!(shared_with_head(&family(), 4), ranges(&[(0, 10), (30, 70)]));
         assert_eq!(shared_with_head(&family(), 5), ranges(&[]));
+    }
+
+    /// One overlap after the other, this takes minutes.
+    #[test]
+    fn a_fragmented_overlap_is_not_copied_for_each_newer_clone() {
+        let (size, mut set) = (1 << 20, SnapSet { clones: (1..=20_000).collect(), ..SnapSet::default() });
+        let fragments: IntervalSet = (0..200_000).map(|n| (2 * n, 1)).collect();
+        for clone in 1..=20_000 {
+            set.clone_overlap.insert(clone, if clone == 2 { fragments.clone() } else { whole(size) }.into());
+            set.clone_size.insert(clone, size);
+        }
+        assert_eq!(shared_with_head(&set, 1), fragments);
+        let got = clone_subsets(&set, &soid(1), HObject::is_head, usize::MAX).expect("a member");
+        assert_eq!(got.clones, [(soid(SNAP_HEAD), fragments)].into());
     }
 
     #[test]

@@ -98,14 +98,14 @@ impl Findings {
     }
 
     /// Returns the authoritative copies, digests that can be recorded, and the findings.
-    fn compare_objects(
+    fn compare_objects<'a>(
         &mut self,
         pg: &PgCopy,
         env: &mut Env,
-        maps: &SortedMap<OsdId, ScrubMap>,
+        maps: &'a SortedMap<OsdId, ScrubMap>,
         results: &mut Results,
         messages: &mut Vec<String>,
-    ) -> (BTreeMap<HObject, ScrubObject>, Vec<DigestUpdate>, Vec<Finding>) {
+    ) -> (BTreeMap<&'a HObject, &'a ScrubObject>, Vec<DigestUpdate>, Vec<Finding>) {
         let (last_update, max_object_size) = (pg.info.last_update, env.cfg.max_object_size);
         let facts = PgFacts { pgid: pg.id.pgid, primary: pg.whoami, max_object_size, last_update };
         let objects: BTreeSet<&HObject> = maps.values().flat_map(|m| m.objects.keys()).collect();
@@ -120,7 +120,7 @@ impl Findings {
             let auth = maps.get(&auth.unwrap_or(pg.whoami)).and_then(|m| m.objects.get(soid));
             if let Some(o) = auth.filter(|_| !is_deleted) {
                 self.omap.add(pg.id.pgid, env, soid, o);
-                auth_copies.insert(soid.clone(), o.clone());
+                auth_copies.insert(soid, o);
                 if finding.is_none()
                     && let Some(oi) = info_in(&o.attrs)
                 {

@@ -134,6 +134,11 @@ fn report(
     if bad.is_empty() && report.errors == 0 {
         return None;
     }
+    for c in copies {
+        if let Some(shard) = report.shards.get_mut(&PgShard::from(c.osd)) {
+            shard.attrs = c.o.attrs.clone();
+        }
+    }
     if shallow + deep == 0 {
         shallow = 1;
     }
@@ -153,11 +158,12 @@ fn report(
     })
 }
 
+/// Without the attributes, which are copied only for a finding.
 fn shard_of(c: &Candidate, primary: OsdId) -> ScrubShard {
     ScrubShard {
         errors: c.errors,
         primary: c.osd == primary,
-        attrs: c.o.attrs.clone(),
+        attrs: SortedMap::new(),
         size: c.o.size,
         omap_digest: c.o.omap_digest_present.then_some(c.o.omap_digest),
         data_digest: c.o.digest_present.then_some(c.o.digest),

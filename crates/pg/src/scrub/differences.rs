@@ -95,6 +95,9 @@ impl Differences {
     }
 
     fn compare_user_attrs(&mut self, o: &ScrubObject, auth: &ScrubObject) {
+        if o.attrs == auth.attrs {
+            return;
+        }
         let is_users = |name: &ByteStr| name.as_bytes().starts_with(b"_") && *name != *OI_ATTR;
         for (name, value) in auth.attrs.iter().filter(|(n, _)| is_users(n)) {
             match o.attrs.get(name) {

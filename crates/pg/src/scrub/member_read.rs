@@ -1,4 +1,4 @@
-//! Computes the digest of a clone or its head without reading the blocks that it shares with the member before it.
+//! Computes the digest of a clone or its head without reading its holes, or the blocks that it shares with the member before it.
 //!
 //! Unlike Ceph, which reads each clone in full: an image with a hundred snapshots would be read a hundred times. Only the
 //! store says what is shared, never the snapset, which may be wrong.
@@ -31,12 +31,15 @@ impl MemberRead {
         if !SIZES.contains(&size) || !soid.is_snap() && before.is_none() {
             return None;
         }
-        let mut crcs = vec![0; size.div_ceil(BLOCK) as usize];
-        let mut unrequested = IntervalSet::from_iter([(0, size)]);
+        let (oid, whole) = (soid.clone().into(), size / BLOCK * BLOCK);
+        let mut crcs = vec![crc32c(u32::MAX, &[0; BLOCK as usize]); size.div_ceil(BLOCK) as usize];
+        // After an error, everything is read, and the reads report it.
+        let data = store.extents(coll, &oid, 0, whole).unwrap_or_else(|_| vec![(0, whole)]);
+        let in_blocks = |(off, len): (u64, u64)| (off - off % BLOCK, (off % BLOCK + len).next_multiple_of(BLOCK));
+        let mut unrequested: IntervalSet = data.into_iter().map(in_blocks).chain([(whole, size - whole)]).collect();
         if let Some(before) = before {
             let whole_blocks = IntervalSet::from_iter([(0, size.min(before.size) / BLOCK * BLOCK)]);
-            let shared = store.shared_ranges(coll, &soid.clone().into(), &whole_blocks, &[before.soid.clone().into()]);
-            // After an error, everything is read, and the reads report it.
+            let shared = store.shared_ranges(coll, &oid, &whole_blocks, &[before.soid.clone().into()]);
             for (off, len) in shared.iter().flatten().flat_map(IntervalSet::iter) {
                 let blocks = (off / BLOCK) as usize..((off + len) / BLOCK) as usize;
                 crcs[blocks.clone()].copy_from_slice(&before.crcs[blocks]);
@@ -119,7 +122,9 @@ mod tests {
             (None, 100),
             (Some(write(BLOCK + 7, BLOCK)), 2 * BLOCK + 100),
             (Some(write(SIZE, 2 * BLOCK)), 2 * BLOCK + 100),
-            (Some(TxOp::Zero { coll, oid: oid.clone(), off: 0, len: 3 * BLOCK }), 3 * BLOCK + 100),
+            (Some(TxOp::Zero { coll, oid: oid.clone(), off: 0, len: 3 * BLOCK }), 100),
+            (Some(TxOp::Zero { coll, oid: oid.clone(), off: 5, len: 3 * BLOCK }), 2 * BLOCK + 100),
+            (Some(TxOp::Truncate { coll, oid: oid.clone(), size: 9000 * BLOCK + 1 }), BLOCK + 1),
             (Some(TxOp::Truncate { coll, oid: oid.clone(), size: 20 * BLOCK + 5 }), 5),
             (Some(TxOp::Truncate { coll, oid: oid.clone(), size: 20 * BLOCK }), 0),
         ] {

@@ -421,7 +421,7 @@ fn chunk_end(pg: &PgCopy, env: &Env, start: &HObject, max: usize) -> Result<HObj
         if boundary > *start && found.iter().any(|o| !o.is_pgmeta() && o.hobj < boundary) {
             return Ok(boundary);
         }
-        // So far there is only one family.
-        from = next;
+        // So far there is only one family. It can have thousands of clones, which come before its head.
+        from = GHObject::from(next.hobj.head()).max(next);
     }
 }

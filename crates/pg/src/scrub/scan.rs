@@ -40,6 +40,8 @@ const LIST_MAX: usize = 64;
 const STEP_MAX: usize = 32;
 /// The attributes in a map may take this many times the limit for one object. A message between OSDs has at most 2 GiB.
 const ATTRS_FACTOR: u64 = 10;
+/// What each of them takes in memory besides its name and value.
+const ATTR_BYTES: u64 = 64;
 
 #[derive(Debug)]
 struct Reading {
@@ -180,7 +182,7 @@ impl Scan {
         });
         match found {
             Ok(Some((size, attrs))) => {
-                self.attrs_bytes += pairs_bytes(&attrs);
+                self.attrs_bytes += pairs_bytes(&attrs) + attrs.len() as u64 * ATTR_BYTES;
                 if self.attrs_bytes > ATTRS_FACTOR * env.cfg.attrs_bytes_max {
                     self.give_up_at(env, soid);
                     return None;

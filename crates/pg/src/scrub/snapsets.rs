@@ -42,12 +42,12 @@ pub(crate) struct CorrectedSnapset {
 }
 
 /// Checks the families of a chunk. `mode` is the kind of scrub as it appears in messages.
-pub(crate) fn check(mode: &str, pgid: PgId, objects: &BTreeMap<HObject, ScrubObject>) -> Families {
+pub(crate) fn check(mode: &str, pgid: PgId, objects: &BTreeMap<&HObject, &ScrubObject>) -> Families {
     let mut found = Families::default();
     // Not always neighbours: see the order of `HObject`.
     let mut families: BTreeMap<HObject, Vec<_>> = BTreeMap::new();
-    for member in objects {
-        families.entry(member.0.head()).or_default().push(member);
+    for (&soid, &o) in objects {
+        families.entry(soid.head()).or_default().push((soid, o));
     }
     for (head, family) in families {
         Family { mode, pgid, head, wrong_sizes: 0, out: &mut found }.check(&family);
