@@ -27,6 +27,16 @@ pub(crate) const BYTES_PER_SNAP: usize = 200;
 
 type Snaps = SortedSet<SnapId>;
 
+/// About what the rows take that list a clone under so many snapshots. They have its names in their values, and escaped in
+/// their keys.
+pub(crate) fn index_bytes(clone: &HObject, snaps: usize) -> usize {
+    snaps * (BYTES_PER_SNAP + 3 * name_bytes(clone))
+}
+
+pub(crate) fn name_bytes(soid: &HObject) -> usize {
+    soid.oid.len() + soid.key.len() + soid.nspace.len()
+}
+
 fn mapper() -> GHObject {
     HObject { oid: "snapmapper".into(), pool: -1, ..HObject::default() }.into()
 }

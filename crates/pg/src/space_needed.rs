@@ -15,7 +15,7 @@ use types::{GHObject, HObject, LogDup, LogEntry, LogOp, OpReturn, SnapId};
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::ops::WriteSet;
 use crate::ops::limits::{RETURN_BYTES, pairs_bytes};
-use crate::snap_map::BYTES_PER_SNAP;
+use crate::snap_map::{self, name_bytes};
 
 /// The least that a write takes: a block, its row in the metadata and its log entry.
 pub(crate) const WRITE_MIN: u64 = 16 << 10;
@@ -142,14 +142,9 @@ pub(crate) fn space_for_missing(entries: &[LogEntry]) -> u64 {
     objects.into_iter().map(|soid| row_space(ITEM + 2 * name_bytes(soid))).sum()
 }
 
-fn name_bytes(soid: &HObject) -> usize {
-    soid.oid.len() + soid.key.len() + soid.nspace.len()
-}
-
-/// The rows that list a clone under each of its snapshots. They have its names in their values, and escaped in their keys,
-/// which the store's indexes may repeat.
+/// The rows that list a clone under each of its snapshots. The store's indexes may repeat their keys.
 fn clone_index_bytes(clone: &HObject, snaps: usize) -> u64 {
-    (snaps * (BYTES_PER_SNAP + 5 * name_bytes(clone))) as u64
+    (snap_map::index_bytes(clone, snaps) + 2 * snaps * name_bytes(clone)) as u64
 }
 
 /// The attributes and omap headers that a transaction leaves as they are, in the objects that it changes. The store may have

@@ -59,6 +59,25 @@ pub fn set(data: &mut [u8], at: u64, state: u8) {
     *byte = *byte & !(3 << shift(at)) | (state & 3) << shift(at);
 }
 
+/// Sets those states in a range that `applies` to; returns whether there were any. A range can have 256 million.
+pub fn replace(data: &mut [u8], range: Range<u64>, applies: impl Fn(u8) -> bool, new: u8) -> bool {
+    const LOW_BITS: u8 = 0b0101_0101;
+    let chosen = [0, 1, 2, 3].map(|state| if applies(state) { LOW_BITS } else { 0 });
+    let (first, last) = (range.start / PER_BYTE, (range.end - 1) / PER_BYTE);
+    let (in_first, in_last) = (0xff >> (6 - shift(range.start)), 0xff << shift(range.end - 1));
+    let mut found = 0;
+    for (i, byte) in (first..).zip(&mut data[first as usize..=last as usize]) {
+        let used = if i == first { in_first } else { 0xff } & if i == last { in_last } else { 0xff };
+        let (high, low) = (*byte >> 1, *byte);
+        let matches =
+            !high & !low & chosen[0] | !high & low & chosen[1] | high & !low & chosen[2] | high & low & chosen[3];
+        let mask = (3 * matches) & used;
+        *byte = *byte & !mask | ((new & 3) * LOW_BITS) & mask;
+        found |= mask;
+    }
+    found != 0
+}
+
 fn shift(at: u64) -> u64 {
     6 - 2 * (at % PER_BYTE)
 }
@@ -192,6 +211,20 @@ mod tests {
         v.resize(2, 0);
         v.resize(4, 2);
         assert_eq!((0..4).map(|at| v.get(at)).collect::<Vec<_>>(), [1, 1, 2, 2]);
+    }
+
+    #[test]
+    fn replacing_changes_the_chosen_states_of_a_range_and_no_others() {
+        let before = [0b0001_1011, 0b1110_0100, 0b0111_0010];
+        for range in (0..12).flat_map(|start| (start + 1..=12).map(move |end| start..end)) {
+            for (chosen, new) in (0..16).flat_map(|chosen| (0..4).map(move |new| (chosen, new))) {
+                let applies = |state: u8| chosen >> state & 1 == 1;
+                let (mut got, mut expected) = (before, before);
+                let found = range.clone().filter(|at| applies(get(&before, *at)));
+                found.clone().for_each(|at| set(&mut expected, at, new));
+                assert_eq!((replace(&mut got, range.clone(), applies, new), got), (found.count() > 0, expected));
+            }
+        }
     }
 
     #[test]

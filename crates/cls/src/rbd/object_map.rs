@@ -75,16 +75,8 @@ pub fn update(ctx: &mut dyn ClsContext, bytes: Bytes, _: &mut Encoder) -> Result
         return Err(EINVAL);
     }
     let first = at.start * 4;
-    let mut changed = false;
-    for object in start - first..end - first {
-        let state = bit_vector::get(&data, object);
-        let applies = only.is_none_or(|only| state == only || only == EXISTS && state == EXISTS_CLEAN);
-        if applies && state != new {
-            bit_vector::set(&mut data, object, new);
-            changed = true;
-        }
-    }
-    if changed {
+    let applies = |state| only.is_none_or(|only| state == only || only == EXISTS && state == EXISTS_CLEAN);
+    if bit_vector::replace(&mut data, start - first..end - first, |state| state != new && applies(state), new) {
         let mut sums = Encoder::with_capacity(0, 4 * data.len().div_ceil(4096));
         bit_vector::sums(&data).for_each(|sum| sums.u32(sum));
         ctx.write(HEADER_LEN + at.start, data.into())?;

@@ -12,7 +12,7 @@ use super::known_blocks::KnownBlocks;
 use crate::object::OI_ATTR;
 use crate::persist::{self, Dirty, Leftovers, Parts};
 use crate::pg::LoadError;
-use crate::snap_map::SnapMap;
+use crate::snap_map::{self, SnapMap};
 
 /// A transaction is submitted once it has this much data or this many operations.
 const TXN_BYTES: usize = 4 << 20;
@@ -139,6 +139,7 @@ impl Importer<'_, '_> {
                     self.txn.push(TxOp::OmapSetHeader { coll, oid: oid.clone(), header: o.omap_header });
                 }
                 if oid.hobj.is_snap() {
+                    self.bytes += snap_map::index_bytes(&oid.hobj, o.snaps.len());
                     self.clones.set(&oid.hobj, o.snaps);
                 }
                 self.at = Some(oid);
@@ -253,9 +254,15 @@ pub fn remove_pg(id: SpgId, store: &dyn ObjectRead, submit: &mut Submit<'_>) -> 
             Ok(())
         })?;
         removed += objects.len() as u64;
-        for batch in objects.chunks(TXN_OPS) {
-            let mut txn = Transaction::new();
-            txn.ops.extend(batch.iter().map(|oid| TxOp::Remove { coll, oid: oid.clone() }));
+        let mut objects = objects.into_iter().peekable();
+        while objects.peek().is_some() {
+            let (mut txn, mut bytes) = (Transaction::new(), 0);
+            while let Some(oid) = objects.next_if(|_| txn.ops.len() < TXN_OPS && bytes < TXN_BYTES) {
+                if oid.hobj.is_snap() {
+                    bytes += snap_map::index_bytes(&oid.hobj, SnapMap::default().current(store, &oid.hobj)?.len());
+                }
+                txn.push(TxOp::Remove { coll, oid });
+            }
             super::update_snap_index(store, coll, &mut txn)?;
             submit(txn).map_err(ImportError::Submit)?;
         }

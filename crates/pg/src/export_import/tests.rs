@@ -299,3 +299,25 @@ fn an_import_writes_the_data_of_a_family_once_even_after_rollbacks() {
     import(&file[..], &copy, 1, Transaction::new(), &mut note_writes).expect("a sound file");
     assert_eq!(written, [1, 2]);
 }
+
+#[test]
+fn clones_with_many_snapshots_are_imported_and_removed_a_few_at_a_time() {
+    let (mut store, mut txn, mut clones) = (a_pg(), Transaction::new(), crate::snap_map::SnapMap::default());
+    for n in 0..6 {
+        let clone = oid(&n.to_string().repeat(1000), 1000);
+        clones.set(&clone.hobj, 1..=1000);
+        txn.push(TxOp::Touch { coll: coll(), oid: clone });
+    }
+    clones.prepare(&store, coll(), &mut txn).expect("readable");
+    store.apply(&txn).expect("a sound transaction");
+    let mut sizes = Vec::new();
+    let mut submit = |txn: Transaction| {
+        sizes.push(bytes_in(&txn));
+        Ok(())
+    };
+    // It fails at its very end, since this store shows nothing of what was submitted.
+    let imported = import(&exported(&store).0[..], &meta(), 1, Transaction::new(), &mut submit);
+    assert!(matches!(imported, Err(ImportError::Load(_))), "{imported:?}");
+    remove_pg(id(), &store, &mut submit).expect("removed");
+    assert!(sizes.iter().all(|bytes| *bytes < 6_000_000), "{sizes:?}");
+}

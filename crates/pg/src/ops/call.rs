@@ -12,6 +12,7 @@ use types::{EntityAddr, EntityInst, EntityName, SnapId, UTime};
 
 use super::access::Call;
 use super::exec::{Exec, Step, Stop};
+use super::limits::pairs_bytes;
 
 struct Caller<'x, 'a, 'e> {
     exec: &'x mut Exec<'a, 'e>,
@@ -51,6 +52,10 @@ impl<'a, 'e> Caller<'_, 'a, 'e> {
     fn read_step<T>(&mut self, f: impl FnOnce(&mut Exec) -> Step<T>) -> cls::Result<T> {
         let step = f(self.reader()?);
         self.outcome(step)
+    }
+
+    fn read_value(&mut self, f: impl FnOnce(&mut Exec) -> Step<Bytes>) -> cls::Result<Bytes> {
+        self.read_step(|x| f(x).inspect(|value| x.note_examined(value.len() as u64)))
     }
 
     fn write_step<T>(&mut self, f: impl FnOnce(&mut Exec) -> Step<T>) -> cls::Result<T> {
@@ -94,15 +99,15 @@ impl ClsContext for Caller<'_, '_, '_> {
     }
 
     fn xattr(&mut self, name: &[u8]) -> Result<Bytes, Errno> {
-        self.read_step(|x| x.xattr(name))
+        self.read_value(|x| x.xattr(name))
     }
 
     fn xattrs(&mut self) -> Result<SortedMap<ByteStr, Bytes>, Errno> {
-        self.read_step(|x| x.xattrs())
+        self.read_step(|x| x.xattrs().inspect(|attrs| x.note_examined(pairs_bytes(attrs))))
     }
 
     fn omap_value(&mut self, key: &[u8]) -> Result<Bytes, Errno> {
-        self.read_step(|x| x.omap_value(key))
+        self.read_value(|x| x.omap_value(key))
     }
 
     fn omap_values(&mut self, after: &[u8], prefix: &[u8], max: u64) -> Result<(Vec<(ByteStr, Bytes)>, bool), Errno> {
@@ -110,11 +115,12 @@ impl ClsContext for Caller<'_, '_, '_> {
     }
 
     fn omap_header(&mut self) -> Result<Bytes, Errno> {
-        self.read_step(|x| x.omap_header())
+        self.read_value(|x| x.omap_header())
     }
 
     fn watchers(&mut self) -> Result<Vec<(EntityName, EntityAddr)>, Errno> {
         self.exec.stats.num_rd += 1;
+        self.exec.visited += self.exec.obs.oi.watchers.len() as u64;
         Ok(self.exec.obs.oi.watchers.iter().map(|((_, name), info)| (*name, info.addr)).collect())
     }
 

@@ -85,7 +85,7 @@ pub(super) struct Exec<'a, 'e> {
     pub wanted: Vec<ReadRange>,
     /// The bytes that the ops so far have read or written.
     pub data_bytes: u64,
-    /// The blocks and ranges that they have gone through without moving any data.
+    /// The blocks, ranges and other metadata that they have gone through without moving any data.
     pub visited: u64,
 }
 

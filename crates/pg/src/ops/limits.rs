@@ -16,7 +16,7 @@ use super::exec::{Exec, Step, Stop};
 use super::snapset_splices::snapset_bytes;
 use crate::env::PgConfig;
 use crate::object::SS_ATTR;
-use crate::snap_map::BYTES_PER_SNAP;
+use crate::snap_map;
 
 /// What the ops of a request may read and write in all. A message has at most 512 MiB of data.
 pub const REQUEST_BYTES_MAX: u64 = 480 << 20;
@@ -60,7 +60,9 @@ pub(crate) fn pairs_bytes<'a>(pairs: impl IntoIterator<Item = (&'a ByteStr, &'a 
 /// The size of an operation with what it stores.
 pub(crate) fn written_bytes(op: &TxOp) -> u64 {
     let stored = match op {
-        TxOp::Write { data, .. } | TxOp::OmapSetHeader { header: data, .. } => data.len() as u64,
+        // However little is written, it takes a block of its own.
+        TxOp::Write { data, .. } => os::BLOCK.max(data.len() as u64),
+        TxOp::OmapSetHeader { header, .. } => header.len() as u64,
         TxOp::SetAttrs { attrs: pairs, .. } | TxOp::OmapSet { keys: pairs, .. } => pairs_bytes(pairs),
         TxOp::OmapRm { keys, .. } => keys.iter().map(|key| key.len() as u64 + 4).sum(),
         _ => 0,
@@ -87,6 +89,11 @@ impl Exec<'_, '_> {
         if bytes <= self.env.cfg.request_bytes_max { Ok(()) } else { Err(Stop::Refused(EMSGSIZE)) }
     }
 
+    /// Counts metadata that a method has read. It may decode all of it, and return nothing.
+    pub fn note_examined(&mut self, bytes: u64) {
+        self.visited += bytes / VISIT_BYTES;
+    }
+
     /// Checks that recovery can send each of these omap entries.
     pub fn check_omap_entries(&self, entries: &SortedMap<ByteStr, Bytes>) -> Step {
         let fits = |(key, value): (&ByteStr, &Bytes)| {
@@ -102,9 +109,7 @@ impl Exec<'_, '_> {
         let copied = |oid, max| self.omap_bytes(oid, (None, None), |key, value| key.len() + value.len(), max);
         let mut bytes = self.data_bytes;
         if self.needs_clone() {
-            // Each row has the names in its value, and escaped in its key.
-            let names = [&self.soid().oid, &self.soid().key, &self.soid().nspace].map(|name| name.len());
-            bytes += (self.new_snaps() * (BYTES_PER_SNAP + 3 * names.iter().sum::<usize>())) as u64;
+            bytes += snap_map::index_bytes(self.soid(), self.new_snaps()) as u64;
             if self.before.oi.is_omap() {
                 bytes += copied(&self.goid, cloned_max)?;
             }

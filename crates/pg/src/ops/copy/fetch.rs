@@ -129,7 +129,8 @@ impl Fetch {
         }
         if !piece.omap_data.is_empty() {
             let pairs: SortedMap<ByteStr, Bytes> = from_bytes(piece.omap_data).map_err(|_| EIO)?;
-            got.omap.extend(pairs);
+            // Unlike `extend`, this does not go through the earlier ones again.
+            pairs.into_iter().for_each(|(key, value)| _ = got.omap.insert(key, value));
         }
         (got.data_digest, got.omap_digest) = (piece.data_digest, piece.omap_digest);
         (got.truncate_seq, got.truncate_size) = (piece.truncate_seq, piece.truncate_size);

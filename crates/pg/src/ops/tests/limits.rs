@@ -108,8 +108,21 @@ fn each_write_of_a_method_counts_however_short_it_is() {
         let extents: std::collections::BTreeMap<u64, u64> = (0..count).map(|n| (2 * n, 1)).collect();
         vec![method("sparse_copyup", &(extents, Bytes::from(vec![1; count as usize])))]
     };
-    assert_eq!(r.run("o", copyup(1000)), -EMSGSIZE);
-    assert_eq!(r.run("o", copyup(100)), 0);
+    assert_eq!(r.run("o", copyup(30)), -EMSGSIZE);
+    assert_eq!(r.run("o", copyup(20)), 0);
+}
+
+#[test]
+fn what_a_method_reads_counts_even_if_it_returns_little() {
+    let mut r = Rig::new();
+    let mut size = denc::to_bytes(&7_u64, 0).to_vec();
+    size.resize(10_000, 0);
+    let rows: sorted::SortedMap<ByteStr, Bytes> =
+        [("order".into(), "\x16".into()), ("size".into(), size.into())].into();
+    assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &rows)]), 0);
+    r.cfg.request_bytes_max = 100_000;
+    let mut repeated = |times| r.run("o", vec![method("get_size", &types::SNAP_HEAD); times]);
+    assert_eq!([repeated(5), repeated(20)], [0, -EMSGSIZE]);
 }
 
 #[test]
@@ -158,10 +171,10 @@ fn a_rollback_is_refused_if_it_would_copy_two_omaps_that_are_too_large_together(
         assert_eq!(r.run("o", vec![encoded(op::OMAPSETVALS, &pairs(&[(&format!("{n:03}"), &"v".repeat(100))]))]), 0);
     }
     (r.msg.snap_seq, r.msg.snaps) = (3, vec![3]);
-    assert_eq!(r.run("o", vec![write(0, "x")]), 0);
+    assert_eq!(r.run("o", vec![truncate(1)]), 0);
     (r.msg.snap_seq, r.msg.snaps) = (4, vec![4, 3]);
     let rollback = OsdOp::new(op::ROLLBACK, OpArgs::Snap { snapid: 3 }, "");
-    assert_eq!([rollback.clone(), write(0, "y"), rollback].map(|op| r.run("o", vec![op])), [-EFBIG, 0, 0]);
+    assert_eq!([rollback.clone(), truncate(2), rollback].map(|op| r.run("o", vec![op])), [-EFBIG, 0, 0]);
 }
 
 #[test]
