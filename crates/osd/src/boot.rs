@@ -76,6 +76,7 @@ impl Osd {
             || self.mon.conn().is_none()
             || map.epoch == 0
             || map.epoch < self.cluster_maps.newest
+            || self.map_backlog.has_waiting()
             || self.cluster_maps.awaited_until.is_some_and(|until| cx.now.mono < until)
         {
             return;

@@ -360,6 +360,7 @@ impl Osd {
         self.measure_pools(cx.store);
         self.stop_backfill_if_full(cx);
         self.retry_waiting_for_space(cx);
+        self.map_backlog.waits_for_space = cx.store.statfs().waits_for_space;
         self.create_requested_pgs(cx);
         self.measure_client_latency(cx.now);
         self.scrubs.pace.measure(cx.now.mono, self.tracker.counts().latency());

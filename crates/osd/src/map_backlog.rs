@@ -20,6 +20,8 @@ pub(crate) struct MapBacklog {
     /// Transactions with maps, and their sizes.
     uncommitted: VecDeque<(Token, usize)>,
     uncommitted_bytes: usize,
+    /// The store commits nothing until somebody frees space. Reads go on meanwhile, and need the maps.
+    pub waits_for_space: bool,
 }
 
 impl MapBacklog {
@@ -34,7 +36,7 @@ impl MapBacklog {
         }
     }
 
-    /// A new session begins with the maps after ours.
+    /// The session has ended. The next one begins with the maps after ours.
     pub fn forget_waiting(&mut self) {
         self.waiting.clear();
     }
@@ -44,7 +46,7 @@ impl MapBacklog {
     }
 
     pub fn is_runnable(&self) -> bool {
-        self.has_waiting() && self.uncommitted_bytes < UNCOMMITTED_MAX
+        self.has_waiting() && (self.uncommitted_bytes < UNCOMMITTED_MAX || self.waits_for_space)
     }
 }
 
@@ -66,15 +68,16 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
-    use node::{Input, Node, Output};
+    use node::{ConnId, Input, Node, Output};
+    use os::MemStore;
     use osdmap::Incremental;
-    use types::{Uuid, features};
+    use types::{EntityName, Uuid, features};
 
     use super::*;
-    use crate::testing::{at, osd};
+    use crate::testing::{at, osd, peer};
 
-    #[test]
-    fn maps_are_taken_no_faster_than_they_commit() {
+    /// An OSD that was sent large maps up to epoch 60, none of which has committed.
+    fn behind() -> (Osd, MemStore, Vec<Output>) {
         let ((mut osd, store), mut out) = (osd(), Vec::new());
         osd.plan_tick(at(1));
         for epoch in 2..=60 {
@@ -84,6 +87,34 @@ mod tests {
             let m = MOSDMap { incremental_maps, newest_map: 60, ..MOSDMap::default() };
             osd.maps_from_monitor(&mut Cx { now: at(1), store: &store, out: &mut out }, m);
         }
+        (osd, store, out)
+    }
+
+    #[test]
+    fn maps_that_wait_are_not_requested_again() {
+        let (mut osd, store, _) = behind();
+        let cx = &mut Cx { now: at(1), store: &store, out: &mut Vec::new() };
+        osd.mon.set_mons(vec![monclient::MonAddr { rank: 0, addrs: Default::default() }]);
+        osd.mon.start(cx.now, cx.out);
+        assert!(osd.mon.connected(ConnId(1), &peer(EntityName::mon(0), ""), cx.out));
+        cx.out.clear();
+        osd.request_epoch(cx, 61);
+        assert!(cx.out.is_empty(), "{:?}", cx.out);
+    }
+
+    #[test]
+    fn maps_do_not_wait_for_a_store_that_waits_for_space() {
+        let (mut osd, store, mut out) = behind();
+        osd.map_backlog.waits_for_space = true;
+        while osd.runnable() {
+            osd.handle(at(1), &store, Input::Continue, &mut out);
+        }
+        assert_eq!(osd.epoch(), 60);
+    }
+
+    #[test]
+    fn maps_are_taken_no_faster_than_they_commit() {
+        let (mut osd, store, mut out) = behind();
         while osd.epoch() < 60 {
             let submitted = out.drain(..).filter_map(|o| match o {
                 Output::Submit { token, txn } => Some((token, txn.data_len())),

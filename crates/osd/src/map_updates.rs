@@ -43,7 +43,10 @@ impl Osd {
 
     /// Asks the monitors for all maps after ours, and for ours to compare it ([`crate::forked_maps`]).
     pub(crate) fn request_next_maps(&mut self, cx: &mut Cx) {
-        self.request_maps_from(cx, self.epoch().max(1).into());
+        // Otherwise the monitor would send all that waits once more.
+        if !self.map_backlog.has_waiting() {
+            self.request_maps_from(cx, self.epoch().max(1).into());
+        }
     }
 
     /// Asks the monitors for their newest map, to skip to it.
@@ -54,9 +57,6 @@ impl Osd {
 
     /// A message had later maps but not the next one, or one that cannot be used.
     fn next_map_left_out(&mut self, cx: &mut Cx, from_mon: bool) {
-        if !from_mon && self.map_backlog.has_waiting() {
-            return;
-        }
         self.cluster_maps.gaps += u32::from(from_mon);
         if self.cluster_maps.gaps < GAPS_MAX {
             return self.request_next_maps(cx);
@@ -71,6 +71,7 @@ impl Osd {
             self.epoch()
         );
         cx.log(Level::Error, text);
+        self.map_backlog.forget_waiting();
         self.mon.leave(cx.now, cx.out);
     }
 

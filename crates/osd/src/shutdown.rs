@@ -25,6 +25,7 @@ pub const STORE_FAILED: &str = ": the store failed, no more writes are acknowled
 impl Osd {
     /// Asks to be marked down; the process ends when that is acknowledged.
     pub(crate) fn shutdown(&mut self, cx: &mut Cx) {
+        self.map_backlog.forget_waiting();
         if self.state != State::Active || self.mon.conn().is_none() {
             return self.exit(cx);
         }

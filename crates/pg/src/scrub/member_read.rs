@@ -40,11 +40,12 @@ impl MemberRead {
         if let Some(before) = before {
             let whole_blocks = IntervalSet::from_iter([(0, size.min(before.size) / BLOCK * BLOCK)]);
             let shared = store.shared_ranges(coll, &oid, &whole_blocks, &[before.soid.clone().into()]);
-            for (off, len) in shared.iter().flatten().flat_map(IntervalSet::iter) {
+            let shared = shared.ok().and_then(|mut of_each| of_each.pop()).unwrap_or_default();
+            for (off, len) in shared.iter() {
                 let blocks = (off / BLOCK) as usize..((off + len) / BLOCK) as usize;
                 crcs[blocks.clone()].copy_from_slice(&before.crcs[blocks]);
-                unrequested.erase(off, len);
             }
+            unrequested.subtract(&shared);
         }
         Some(Self { soid: soid.clone(), size, crcs, left: unrequested.size(), unrequested })
     }
