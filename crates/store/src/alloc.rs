@@ -7,6 +7,9 @@
 //! that point are reused before blocks that were never written: the file system or thin volume below has already
 //! allocated them, and writes them at least twice as fast (ext4 on a thin volume, with syncs: 0.9 GB/s against 0.4).
 //!
+//! Small overwrites leave gaps that never join, since some block between them stays. Once these are most of the free space,
+//! or a file is several times as large as its data, small writes go there, and leave the stretches to large ones.
+//!
 //! As a result, every block below the highest one ever allocated has been written, and the file system holds space for
 //! it, except for [holes](crate::holes) and up to 1 MiB that [`Allocator::alloc_apart`] has set aside. While the file system
 //! is low on space ([`Allocator::reuse_first`]), only these blocks are allocated as long as there are enough of them.
@@ -33,6 +36,11 @@ pub const RETURN_AFTER: u64 = 16 << 10;
 const SEARCH_MAX: u64 = 1 << 18;
 /// How many blocks [`Allocator::alloc_apart`] sets aside at a time.
 const APART: u64 = 256;
+/// Small data is split into pieces of no less than this, unless there are no such gaps nearby.
+const PIECE_MIN: u64 = 16;
+/// The gaps in a file may be this many times its data, and so many blocks more.
+const GAPS_PER_USED: u64 = 2;
+const GAPS_BESIDES: u64 = 1 << 16;
 
 #[derive(Debug)]
 pub struct Allocator {
@@ -45,6 +53,8 @@ pub struct Allocator {
     promised: u64,
     /// Where the next search starts.
     cursor: Phys,
+    /// The same for [`Self::take_gaps`].
+    gap_cursor: Phys,
     /// Blocks that the cursor has skipped for [`Self::alloc_apart`]. They count as free, so others may take them.
     apart: Range<Phys>,
     /// Blocks in free stretches of 64 behind the cursor, and the first of them.
@@ -82,6 +92,7 @@ impl Allocator {
             reserved: 0,
             promised: 0,
             cursor: 1,
+            gap_cursor: 1,
             apart: 0..0,
             behind: 0,
             first_behind: Phys::MAX,
@@ -201,8 +212,8 @@ impl Allocator {
             _ => limits.find(|limit| is_enough(*limit)).unwrap_or(self.blocks),
         };
         let skips_holes = self.reuse_first && self.holes.len() > 0 && self.spare() >= n;
-        let mut runs: Vec<Run> = Vec::new();
-        let mut left = n;
+        let mut runs = if n < STRETCH && self.fills_gaps() { self.take_gaps(n, limit) } else { Vec::new() };
+        let mut left = n - runs.iter().map(|(_, n)| n).sum::<u64>();
         // Many blocks skip gaps that would split them into small pieces, unless there is nothing else.
         let mut skips_gaps = true;
         while left > 0 {
@@ -215,6 +226,10 @@ impl Allocator {
                 let stretch = near.or_else(anywhere);
                 skips_gaps = stretch.is_some();
                 start = stretch.unwrap_or(start);
+            } else if skips_gaps && !self.reuse_first && (2..STRETCH).contains(&left) {
+                let gap = self.gap_near(start..limit, left.min(PIECE_MIN));
+                skips_gaps = gap.is_some();
+                start = gap.unwrap_or(start);
             }
             let mut end = start;
             while end < limit
@@ -231,10 +246,39 @@ impl Allocator {
         Some(runs)
     }
 
+    /// Whether small writes should go into the gaps between used blocks, although that makes them slower.
+    fn fills_gaps(&self) -> bool {
+        let is_file = self.data_end == self.blocks;
+        let in_file = if is_file { GAPS_PER_USED * self.used() + GAPS_BESIDES } else { u64::MAX };
+        !self.reuse_first && self.used.in_gaps() > in_file.min((self.blocks - self.used()) / 2).max(RETURN_AFTER)
+    }
+
+    /// Takes up to `n` blocks below `limit` from gaps, as far as a short search finds any that are long enough.
+    fn take_gaps(&mut self, mut n: u64, limit: Phys) -> Vec<Run> {
+        let (mut runs, limit) = (Vec::new(), limit.min(self.never_written));
+        while n > 0 {
+            let start = match self.used.next_gap(self.gap_cursor..limit, n.min(PIECE_MIN)) {
+                Ok(start) => start,
+                Err(next) => {
+                    self.gap_cursor = if next < limit { next } else { 0 };
+                    break;
+                }
+            };
+            // A stretch that is begun would count as a gap.
+            let next_word = start / STRETCH + 1;
+            let end = if self.used.is_word_empty(next_word) { limit.min(next_word * STRETCH) } else { limit };
+            self.gap_cursor = self.used.next_present(start..end.min(start + n));
+            let taken = self.used.change(start..self.gap_cursor, true);
+            runs.push((start, taken));
+            n -= taken;
+        }
+        runs
+    }
+
     /// As [`Self::alloc`], for a second kind of small data. Successive calls get adjacent blocks where there are enough, even
     /// if `alloc` is called in between.
     pub fn alloc_apart(&mut self, n: u64) -> Option<Vec<Run>> {
-        if self.reuse_first || self.blocks - self.used() < n {
+        if self.reuse_first || self.fills_gaps() || self.blocks - self.used() < n {
             return self.alloc(n);
         }
         let start = self.apart.start;
@@ -271,6 +315,18 @@ impl Allocator {
     /// Whether enough contiguous blocks are free from here on.
     fn is_stretch(&self, start: Phys) -> bool {
         (start..start + STRETCH).all(|block| !self.used.contains(block))
+    }
+
+    /// The first of `n` contiguous free blocks near the beginning of a range.
+    fn gap_near(&self, within: Range<Phys>, n: u64) -> Option<Phys> {
+        const NEAR: u64 = 256 * STRETCH;
+        let Range { start, end } = within;
+        if self.used.next_present(start..end.min(start + n)) == start + n {
+            return Some(start);
+        }
+        let end = end.min(start + NEAR);
+        let stretch = self.next_stretch(start..end, false);
+        self.used.next_gap(start..stretch.unwrap_or(end), n).ok().or(stretch)
     }
 
     /// The first block of the first free word of the bitmap in a range.
@@ -391,13 +447,13 @@ mod tests {
     #[test]
     fn runs_that_do_not_suit_stay_free_and_unwritten() {
         let mut a = Allocator::new(1000);
-        a.alloc(9).unwrap();
-        a.free((2, 2));
-        a.mark_hole(2..4);
+        a.alloc(29).unwrap();
+        a.free((2, 20));
+        a.mark_hole(2..22);
         a.go_to(1);
-        assert_eq!(a.alloc_if(5, |runs| runs != [(2, 2), (10, 3)]), None);
-        assert_eq!((a.used(), a.spare(), a.never_written()), (8, 0, 10));
-        assert_eq!(a.alloc_if(5, |runs| runs.len() == 1), Some(vec![(10, 5)]));
+        assert_eq!(a.alloc_if(23, |runs| runs != [(2, 20), (30, 3)]), None);
+        assert_eq!((a.used(), a.spare(), a.never_written()), (10, 0, 30));
+        assert_eq!(a.alloc_if(23, |runs| runs.len() == 1), Some(vec![(30, 23)]));
     }
 
     #[test]
@@ -447,6 +503,32 @@ mod tests {
         assert_eq!(a.alloc_run(blocks, 4096), Ok((blocks - 4096, 4096)));
     }
 
+    /// Of the small writes, one in 64 stays, and the others are overwritten soon.
+    #[test]
+    fn a_file_does_not_grow_for_ever_if_a_few_blocks_stay_between_overwritten_ones() {
+        for (len, is_apart) in [(1, false), (1, true), (4, false)] {
+            let mut a = Allocator::new(1 << 30);
+            for _ in 0..1_000_000 / 64 {
+                let mut write = |_| if is_apart { a.alloc_apart(len) } else { a.alloc(len) }.unwrap();
+                let written: Vec<_> = (0..64 / len).map(&mut write).collect();
+                assert!(written.iter().all(|runs| runs.len() == 1), "{written:?}");
+                written[1..].iter().for_each(|runs| a.free(runs[0]));
+            }
+            assert!(a.never_written() < 4 * a.used() + GAPS_BESIDES, "{} for {}", a.never_written(), a.used());
+        }
+    }
+
+    #[test]
+    fn small_writes_leave_the_last_stretches_to_large_ones() {
+        let (blocks, stretches) = (1 << 19, 1 << 14);
+        let mut a = Allocator::new(blocks);
+        a.alloc(blocks - 1).unwrap();
+        (2 * stretches..blocks).step_by(4).for_each(|block| a.free((block, 1)));
+        a.free((stretches, stretches));
+        (0..stretches).for_each(|_| _ = a.alloc(1).unwrap());
+        assert_eq!([1024, 8].map(|n| a.alloc(n).unwrap().len()), [1, 1]);
+    }
+
     #[test]
     fn long_rows_that_came_free_are_used_before_untouched_space() {
         let mut a = Allocator::new(1 << 20);
@@ -469,8 +551,10 @@ mod tests {
         (2049..20_000).step_by(2).for_each(|block| a.free((block, 1)));
         assert_eq!(a.alloc(100), Some(vec![(2048, 100)]));
         a.go_to(1000);
-        assert_eq!(a.alloc(3), Some(vec![(1000, 1), (1002, 1), (1004, 1)]));
+        assert_eq!(a.alloc(1), Some(vec![(1000, 1)]));
         assert_eq!(a.alloc(100), Some(vec![(2176, 100)]));
+        a.go_to(1000);
+        assert_eq!(a.alloc(3), Some(vec![(2148, 3)]), "small data is not split either");
     }
 
     #[test]

@@ -13,6 +13,8 @@ pub const PAGE: u64 = 64 * WORDS as u64;
 pub const PAGE_BYTES: usize = 8 * WORDS;
 /// After so many steps, [`Bitmap::last_absent_run`] stops. A step covers a gap, a word or a full page.
 const SEARCH_STEPS: u64 = 4096;
+/// The same for [`Bitmap::next_gap`], which writes wait for.
+const GAP_STEPS: u64 = 256;
 
 /// Whether a word is neither empty nor full.
 fn is_mixed(word: u64) -> bool {
@@ -136,6 +138,8 @@ impl Page {
 pub struct Bitmap {
     pages: Vec<Page>,
     len: u64,
+    /// How many words are not empty.
+    not_empty: u64,
 }
 
 /// The page of a block, the word in it, and the bit in that.
@@ -200,7 +204,10 @@ impl Bitmap {
         if set && self.pages.len() <= page {
             self.pages.resize_with(page + 1, Page::default);
         }
-        let changed = self.pages.get_mut(page).map_or(0, |page| change(page).into());
+        let Some(page) = self.pages.get_mut(page) else { return 0 };
+        self.not_empty -= u64::from(page.not_empty);
+        let changed = u64::from(change(page));
+        self.not_empty += u64::from(page.not_empty);
         self.len = if set { self.len + changed } else { self.len - changed };
         changed
     }
@@ -249,6 +256,36 @@ impl Bitmap {
             (first < blocks.end).then(|| first..self.next_present(first..blocks.end))
         };
         std::iter::successors(run_from(blocks.start), move |last| run_from(last.end))
+    }
+
+    /// How many blocks are absent from words that are not empty.
+    pub fn in_gaps(&self) -> u64 {
+        64 * self.not_empty - self.len
+    }
+
+    /// The first of `n` contiguous absent blocks in a range, within a word that is not empty.
+    ///
+    /// A call only searches briefly. The error is the block with which to continue.
+    pub fn next_gap(&self, blocks: Range<u64>, n: u64) -> Result<u64, u64> {
+        let mut at = blocks.start;
+        for _ in 0..GAP_STEPS {
+            let (page, word, _) = place(at);
+            let (page, word) = (self.page(page), self.page(page).word(word));
+            let absent = if word == 0 { 0 } else { !word >> (at % 64) };
+            let firsts = (1..n).fold(absent, |firsts, _| firsts & firsts >> 1);
+            at = match firsts {
+                0 if page.mixed == 0 => (at / PAGE + 1) * PAGE,
+                0 => (at / 64 + 1) * 64,
+                _ => at + u64::from(firsts.trailing_zeros()),
+            };
+            if at >= blocks.end {
+                break;
+            }
+            if firsts != 0 {
+                return Ok(at);
+            }
+        }
+        Err(at)
     }
 
     /// Whether it contains none of the 64 blocks from `64 * n` on.
@@ -370,6 +407,7 @@ impl Bitmap {
                 return None;
             }
             self.len += u64::from(page.used);
+            self.not_empty += u64::from(page.not_empty);
             self.pages.resize_with(number, Page::default);
             self.pages.push(page);
         }

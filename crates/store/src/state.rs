@@ -417,6 +417,11 @@ impl Shared {
         (self.devices.layout.faster_devices().spilled > 0).then(|| self.devices.kv.len() / 4)
     }
 
+    /// How many replaced blocks are worth a checkpoint that frees them. What that writes grows with the data that is stored.
+    pub fn blocks_worth_a_checkpoint(state: &State) -> u64 {
+        crate::alloc::RETURN_AFTER.max(state.space.blocks() / 4096)
+    }
+
     /// Whether commits or checkpoints wait until somebody else frees space on the file system.
     pub fn waits_for_space(&self) -> bool {
         self.devices.volume.is_full()

@@ -12,7 +12,7 @@ use os::{PoolCompression, Transaction};
 use sorted::SortedMap;
 use types::Uuid;
 
-use crate::alloc::{BLOCKS_MAX, RETURN_AFTER};
+use crate::alloc::BLOCKS_MAX;
 use crate::commit::{Committer, log_bytes};
 use crate::convert::{convert, sync_conversion};
 use crate::data_label;
@@ -582,7 +582,7 @@ impl Store {
         let full = state.freeze_point.is_reached(in_memory, shared.options.overlay_bytes as u64)
             || state.freeze_point.is_reached(state.active_log_bytes, shared.freeze_bytes())
             // One at a time: checkpoints may be slower than the writes.
-            || state.replaced_by_large >= RETURN_AFTER && state.layers.frozen.is_empty();
+            || state.replaced_by_large >= Shared::blocks_worth_a_checkpoint(state) && state.layers.frozen.is_empty();
         // First, so that whoever commits the transaction finds the checkpoint that it makes possible.
         if full {
             state.freeze();

@@ -41,7 +41,7 @@ impl Writer {
         self.room_to_merge() >= MERGE_MIN
     }
 
-    /// Whether the rows that mark others as removed take a good part of the space that is left. Removals are never refused, so
+    /// Whether the rows that mark others as removed take a good part of the space that is left. Small removals are always admitted, so
     /// they would take all of it before a merge of all runs is worth it otherwise.
     pub fn removals_fill_disk(&self, version: &Version) -> bool {
         let bytes: u64 = version.runs.iter().map(|run| version.removed_by(run).min(run.bytes())).sum();
