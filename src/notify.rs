@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use cli::dir::{ClusterDir, Daemon};
 use cli::osd_folder;
+use cli::read_progress::ReadProgress;
 
 const POLL: Duration = Duration::from_millis(20);
-/// How long a start may take after a conversion.
+/// How long a start may take after the last progress.
 const MORE_TIME: Duration = Duration::from_secs(120);
+const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// Sends a state to systemd, if that started this process.
 fn send(state: &str) -> io::Result<()> {
@@ -24,18 +26,19 @@ fn send(state: &str) -> io::Result<()> {
 }
 
 /// Reports that the daemon is ready as soon as it answers at its admin socket, as `spirula start` does. While it converts
-/// its store, systemd is asked for more time.
+/// or reads its store, systemd is asked for more time.
 pub fn when_ready(dir: &ClusterDir, daemon: &Daemon) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }
     let (dir, daemon) = (dir.clone(), daemon.clone());
     let work = move || {
+        let mut reads = ReadProgress::new(std::process::id(), PROGRESS_EVERY);
         while UnixStream::connect(dir.socket(&daemon)).is_err() {
             std::thread::sleep(POLL);
-            if let Some(progress) = osd_folder::conversion(&dir, &daemon) {
+            if let Some(progress) = osd_folder::start_progress(&dir, &daemon, Some(&mut reads)) {
                 let _ = send(&format!("EXTEND_TIMEOUT_USEC={}\nSTATUS={progress}", MORE_TIME.as_micros()));
-                std::thread::sleep(Duration::from_secs(1));
+                std::thread::sleep(PROGRESS_EVERY);
             }
         }
         if let Err(e) = send("READY=1\nSTATUS=Running") {

@@ -6,11 +6,13 @@ mod objects;
 mod pgs;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cli::args::{StoreArg, StoreCommand};
+use cli::read_progress::ReadProgress;
 use os::{Coll, ObjectRead, Transaction};
-use store::{DevicePaths, OpenError, Options, Store, Superblock, SuperblockError};
+use store::{Depth, DevicePaths, OpenError, Options, Store, Superblock, SuperblockError};
 use types::{PgId, SpgId};
 
 /// What a command does to a store.
@@ -24,9 +26,13 @@ enum Mode {
 
 /// Runs a command, and returns its exit code.
 pub fn run(command: &StoreCommand) -> Result<i32> {
+    show_progress(command);
+    let depth = |metadata_only: &bool| if *metadata_only { Depth::Metadata } else { Depth::All };
     match command {
-        StoreCommand::Fsck(store) => fsck(&store_of(store)?),
-        StoreCommand::Repair { store, dry_run } => repair(&store_of(store)?, *dry_run),
+        StoreCommand::Fsck { store, metadata_only } => fsck(&store_of(store)?, depth(metadata_only)),
+        StoreCommand::Repair { store, dry_run, metadata_only } => {
+            repair(&store_of(store)?, depth(metadata_only), *dry_run)
+        }
         StoreCommand::Mkfs { dir, block, wal, db } => {
             devices::mkfs(dir, &DevicePaths { block: block.clone(), wal: wal.clone(), db: db.clone() })
         }
@@ -58,6 +64,26 @@ pub fn run(command: &StoreCommand) -> Result<i32> {
     }
 }
 
+/// Says now and then how much a long command has read, until the process ends.
+fn show_progress(command: &StoreCommand) {
+    const EVERY: Duration = Duration::from_secs(60);
+    let hint = match command {
+        StoreCommand::Fsck { metadata_only: false, .. } | StoreCommand::Repair { metadata_only: false, .. } => {
+            "; with --metadata-only, it leaves out the objects' data"
+        }
+        _ => "",
+    };
+    let mut reads = ReadProgress::new(std::process::id(), Duration::ZERO);
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(EVERY);
+            if let Some(mib) = reads.advanced() {
+                cli::complain!("{mib} MiB read so far{hint}");
+            }
+        }
+    });
+}
+
 /// The store in an OSD's folder; the store's own folder is accepted, too.
 pub fn store_dir(dir: &Path) -> Result<PathBuf> {
     if store::is_linked(dir) {
@@ -87,8 +113,13 @@ fn store_of(at: &StoreArg) -> Result<PathBuf> {
     Ok(dir)
 }
 
-fn fsck(dir: &Path) -> Result<i32> {
-    let findings = store::fsck(dir);
+/// For "no problems found".
+fn scope(depth: Depth) -> &'static str {
+    if depth == Depth::All { "" } else { " in the metadata" }
+}
+
+fn fsck(dir: &Path, depth: Depth) -> Result<i32> {
+    let findings = store::fsck_to(dir, depth);
     for finding in &findings {
         cli::say!("{finding}");
     }
@@ -100,15 +131,16 @@ fn fsck(dir: &Path) -> Result<i32> {
             dir.display()
         );
     } else if findings.is_empty() {
-        cli::say!("{}: no problems found", dir.display());
+        cli::say!("{}: no problems found{}", dir.display(), scope(depth));
     } else {
         cli::say!("to see what can be repaired, run `spirula store repair --dry-run --dir {}`", dir.display());
     }
     Ok(i32::from(!findings.is_empty()))
 }
 
-fn repair(dir: &Path, dry_run: bool) -> Result<i32> {
-    let done = store::repair(dir, dry_run).with_context(|| format!("cannot repair the store in {}", dir.display()))?;
+fn repair(dir: &Path, depth: Depth, dry_run: bool) -> Result<i32> {
+    let done =
+        store::repair(dir, depth, dry_run).with_context(|| format!("cannot repair the store in {}", dir.display()))?;
     let verb = if dry_run { "would repair" } else { "repaired" };
     done.repaired.iter().for_each(|line| cli::say!("{verb}: {line}"));
     // A failing disk has many problems with the same remedy.
@@ -117,7 +149,10 @@ fn repair(dir: &Path, dry_run: bool) -> Result<i32> {
         cli::say!("      {}", same[0].1);
     }
     if done.repaired.is_empty() && done.unrepaired.is_empty() {
-        cli::say!("{}: no problems found, nothing to do", dir.display());
+        cli::say!("{}: no problems found{}, nothing to do", dir.display(), scope(depth));
+    }
+    if depth == Depth::Metadata && !done.repaired.is_empty() {
+        cli::say!("the objects' data was not checked: once the OSD runs, use `ceph osd deep-scrub` for it");
     }
     Ok(i32::from(!done.unrepaired.is_empty()))
 }

@@ -355,6 +355,8 @@ def an_object_is_removed_only_when_told_twice_and_comes_back_by_repair(t):
         one_line(c.store('remove-object', victim, pgid, 'o', rc=1), 'no object')
         assert 'no problems found' in c.store('fsck', victim).text
         assert 'nothing to do' in c.store('repair', victim).text
+        for verb in ('fsck', 'repair'):
+            assert 'no problems found in the metadata' in c.store(verb, victim, '--metadata-only').text
         c.start('osd.%d' % victim)
         c.wait_clean()
         c.ceph('pg', 'deep-scrub', pgid)

@@ -239,7 +239,13 @@ pub enum AuthCommand {
 #[derive(Debug, Subcommand)]
 pub enum StoreCommand {
     /// Check a store without changing it; prints one line per problem, and exits with 1 if there are any
-    Fsck(StoreArg),
+    Fsck {
+        #[command(flatten)]
+        store: StoreArg,
+        /// Do not read the objects' data, which takes a day or more on a large hard disk
+        #[arg(long)]
+        metadata_only: bool,
+    },
     /// Repair the problems that `fsck` finds, as far as that needs no guessing; for the others, say what helps
     Repair {
         #[command(flatten)]
@@ -247,6 +253,9 @@ pub enum StoreCommand {
         /// Only print what would be done
         #[arg(long)]
         dry_run: bool,
+        /// Do not read the objects' data; it repairs the same, but does not name damaged objects
+        #[arg(long)]
+        metadata_only: bool,
     },
     /// Create an OSD's store on raw devices: whole disks, partitions or logical volumes without a file system
     ///

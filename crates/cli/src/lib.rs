@@ -41,6 +41,7 @@ mod net;
 pub mod osd_folder;
 pub mod ports;
 pub mod process;
+pub mod read_progress;
 pub mod repairs;
 mod socket;
 pub mod suggest;

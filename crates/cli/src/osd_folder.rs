@@ -8,6 +8,7 @@ use store::{DeviceError, KvError, OpenError, Role, Superblock, SuperblockError, 
 use types::{Uuid, error_chain};
 
 use crate::dir::{ClusterDir, Daemon};
+use crate::read_progress::ReadProgress;
 
 /// The folder of a daemon's store: `store` in the daemon's folder or, if the store is on raw devices, the daemon's folder
 /// itself, which has links to them.
@@ -16,12 +17,18 @@ pub fn store_of(data: &Path) -> PathBuf {
 }
 
 /// What a starting daemon is doing, if it converts a store of an older format. That takes minutes for a large one.
-pub fn conversion(dir: &ClusterDir, daemon: &Daemon) -> Option<String> {
+fn conversion(dir: &ClusterDir, daemon: &Daemon) -> Option<String> {
     let bytes = store::converted_bytes(&store_of(&dir.data(daemon)))?;
     Some(match bytes >> 20 {
         0 => format!("{daemon} converts its store to the new format: it checks the old metadata"),
         mib => format!("{daemon} converts its store to the new format: {mib} MiB of metadata are written"),
     })
+}
+
+/// The same, or else how far it is if it has gone on reading. After damage it checks all metadata, which can take half an hour
+/// on a large hard disk.
+pub fn start_progress(dir: &ClusterDir, daemon: &Daemon, reads: Option<&mut ReadProgress>) -> Option<String> {
+    conversion(dir, daemon).or_else(|| Some(format!("{daemon} reads its store: {} MiB so far", reads?.advanced()?)))
 }
 
 /// The UUID that an OSD's folder names, whatever its store says.

@@ -16,31 +16,36 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 
 use crate::dir::{self, ClusterDir, Daemon};
+use crate::read_progress::ReadProgress;
 use crate::{asok, conf, interrupt, osd_folder};
 
 const POLL: Duration = Duration::from_millis(10);
 /// After this time, a daemon that does not answer is looked at again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often the progress of a conversion is shown.
+/// How often the progress of a slow start is shown.
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
-/// How long a daemon may take to start once it has converted its store.
-const AFTER_CONVERSION: Duration = Duration::from_secs(30);
+/// How long a daemon may take to start after its last progress.
+const AFTER_PROGRESS: Duration = Duration::from_secs(30);
 
-/// The time by which a daemon must have started. It moves on while the daemon converts its store.
+/// The time by which a daemon must have started. It moves on while the daemon converts its store, or reads all of it.
 struct StartDeadline {
     at: Instant,
     shown: Instant,
+    reads: Option<ReadProgress>,
 }
 
 impl StartDeadline {
-    fn after(timeout: Duration) -> Self {
-        Self { at: Instant::now() + timeout, shown: Instant::now() }
+    fn after(timeout: Duration, pid: Option<u32>) -> Self {
+        let reads = pid.map(|pid| ReadProgress::new(pid, 20 * POLL));
+        Self { at: Instant::now() + timeout, shown: Instant::now(), reads }
     }
 
     fn has_passed(&mut self, dir: &ClusterDir, daemon: &Daemon) -> bool {
         let now = Instant::now();
-        if let Some(progress) = osd_folder::conversion(dir, daemon) {
-            self.at = self.at.max(now + AFTER_CONVERSION);
+        // Every start reads something, which is not worth a line.
+        let reads = self.reads.as_mut().filter(|_| self.at < now + AFTER_PROGRESS * 2 / 3);
+        if let Some(progress) = osd_folder::start_progress(dir, daemon, reads) {
+            self.at = self.at.max(now + AFTER_PROGRESS);
             if now >= self.shown + PROGRESS_EVERY {
                 self.shown = now;
                 crate::say!("{progress}");
@@ -254,7 +259,7 @@ impl Default for StartReport {
 /// # Errors
 /// If it does neither in time.
 pub fn wait_answering(dir: &ClusterDir, daemon: &Daemon, timeout: Duration) -> Result<()> {
-    let mut deadline = StartDeadline::after(timeout);
+    let mut deadline = StartDeadline::after(timeout, pid(dir, daemon).map(i32::cast_unsigned));
     while pid(dir, daemon).is_some() && std::os::unix::net::UnixStream::connect(dir.socket(daemon)).is_err() {
         interrupt::check()?;
         if deadline.has_passed(dir, daemon) {
@@ -273,13 +278,26 @@ fn answers(socket: &Path) -> bool {
     asok::ask(socket, &json!({"prefix": "version"}), ANSWER_TIMEOUT).is_ok()
 }
 
+/// Waits until a daemon that accepts connections has read its store, or has exited, for at most `timeout`.
+///
+/// # Errors
+/// If the user interrupts.
+pub fn wait_loaded(dir: &ClusterDir, daemon: &Daemon, timeout: Duration) -> Result<()> {
+    let deadline = Instant::now() + timeout;
+    while pid(dir, daemon).is_some() && !answers(&dir.socket(daemon)) && Instant::now() < deadline {
+        interrupt::check()?;
+        std::thread::sleep(POLL);
+    }
+    Ok(())
+}
+
 /// Waits until a started daemon answers on its admin socket. One that still reads its store at the deadline counts as
 /// started.
 ///
 /// # Errors
 /// If the daemon exited (with the reason that it reported), or does not answer in time.
 pub fn wait_ready(dir: &ClusterDir, daemon: &Daemon, child: &mut Child, timeout: Duration) -> Result<()> {
-    let mut deadline = StartDeadline::after(timeout);
+    let mut deadline = StartDeadline::after(timeout, Some(child.id()));
     loop {
         if let Some(status) = child.try_wait().with_context(|| format!("cannot watch {daemon}"))? {
             let _ = std::fs::remove_file(dir.pid_file(daemon));

@@ -112,15 +112,26 @@ struct Watched {
     touched_at: Mutex<Option<Instant>>,
 }
 
-impl BlockDevice for Watched {
-    fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+impl Watched {
+    fn touch(&self) {
         let mut touched_at = self.touched_at.lock().unwrap_or_else(PoisonError::into_inner);
         if touched_at.is_none_or(|at| at.elapsed() >= TOUCH_INTERVAL) {
             *touched_at = Some(Instant::now());
             // Only the report of progress depends on it.
             let _ = fs::File::open(&self.touches).and_then(|file| file.set_modified(SystemTime::now()));
         }
+    }
+}
+
+impl BlockDevice for Watched {
+    fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.touch();
         self.below.read_at(off, buf)
+    }
+
+    fn start_reading(&self, off: u64, n: usize) {
+        self.touch();
+        self.below.start_reading(off, n);
     }
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {

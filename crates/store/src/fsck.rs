@@ -63,6 +63,14 @@ pub enum Remedy {
     None,
 }
 
+/// How much a check reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Depth {
+    /// Of the objects' data, only blocks that seem to be used twice. It finds all that a repair can correct.
+    Metadata,
+    All,
+}
+
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -71,6 +79,11 @@ impl fmt::Display for Finding {
 
 /// Checks the store in `dir`, which must not be in use. Returns no findings if all is well.
 pub fn fsck(dir: &Path) -> Vec<Finding> {
+    fsck_to(dir, Depth::All)
+}
+
+/// As [`fsck`], as far as `depth` says.
+pub fn fsck_to(dir: &Path, depth: Depth) -> Vec<Finding> {
     let open = || -> Result<_, OpenError> {
         // Take the lock only if there is a store, so that fsck creates no files.
         let superblock = Superblock::read(dir)?;
@@ -79,7 +92,7 @@ pub fn fsck(dir: &Path) -> Vec<Finding> {
         Ok((superblock, lock, devices))
     };
     match open() {
-        Ok((superblock, _lock, devices)) => fsck_files(&devices, &superblock),
+        Ok((superblock, _lock, devices)) => fsck_files(&devices, &superblock, depth),
         Err(e @ OpenError::Superblock(SuperblockError::InUse)) => vec![Finding(e.to_string(), Remedy::InUse)],
         Err(e) if is_wrong_device(&e) => vec![Finding(types::error_chain(&e), Remedy::CorrectDevices)],
         Err(e) => vec![finding(&e)],
@@ -98,8 +111,8 @@ pub(crate) fn is_wrong_device(e: &OpenError) -> bool {
 }
 
 /// As [`fsck_devices`], for a store in files, where `block` has its full length from the start.
-pub(crate) fn fsck_files(devices: &Devices, superblock: &Superblock) -> Vec<Finding> {
-    let mut found = fsck_devices(devices, superblock);
+pub(crate) fn fsck_files(devices: &Devices, superblock: &Superblock, depth: Depth) -> Vec<Finding> {
+    let mut found = check_devices(devices, superblock, depth);
     let (len, size) = (devices.block.len(), superblock.size);
     if len < size {
         let line = format!("`block` has {len} bytes instead of {size}: its end is lost");
@@ -114,6 +127,10 @@ fn finding(e: &dyn std::error::Error) -> Finding {
 
 /// As [`fsck`], on any devices.
 pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> {
+    check_devices(devices, superblock, Depth::All)
+}
+
+fn check_devices(devices: &Devices, superblock: &Superblock, depth: Depth) -> Vec<Finding> {
     let mut found = Vec::new();
     for device in [&devices.block, &devices.wal, &devices.kv] {
         device.drop_cached(0, device.len());
@@ -122,7 +139,7 @@ pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> 
     if let Err(e) = raw::claim(&mut used.alloc, devices.layout.reserved()) {
         found.push(finding(&e));
     }
-    let mut check = Check { devices: scratch::over(devices), found: &mut found, used };
+    let mut check = Check { devices: scratch::over(devices), found: &mut found, used, depth };
     // redb writes once more when it closes, and only then notices some kinds of damage.
     if let Err(e) = without_panic(|| check.run(superblock)).unwrap_or_else(|e| Err(e.into())) {
         check.found.push(finding(&e));
@@ -168,6 +185,7 @@ struct Check<'a> {
     devices: Devices,
     found: &'a mut Vec<Finding>,
     used: Used,
+    depth: Depth,
 }
 
 /// The blocks that were found so far.
@@ -402,9 +420,6 @@ impl Check<'_> {
     /// Reads the blocks of a chunk, and returns those that are damaged.
     fn blocks(&mut self, chunk: &Chunk, first: u64, owner: &str) -> Vec<Bad> {
         let mut bad: Vec<Bad> = Vec::new();
-        let mut unread: Vec<Run> = contiguous_runs(&chunk.0).flat_map(gather::places).collect();
-        unread.retain(|(first, _)| !self.used.alloc.bitmap().contains(*first));
-        gather::start_reading(&*self.devices.block, &unread);
         for ((i, block), is_intact) in (first..).zip(&chunk.0).zip(self.read_adjacent(chunk)) {
             let why = match block {
                 Block::Hole => None,
@@ -429,6 +444,12 @@ impl Check<'_> {
 
     /// Reads adjacent blocks that are not claimed yet together, and says for each block whether that has shown it intact.
     fn read_adjacent(&self, chunk: &Chunk) -> Vec<bool> {
+        if self.depth == Depth::Metadata {
+            return vec![false; chunk.0.len()];
+        }
+        let mut unread: Vec<Run> = contiguous_runs(&chunk.0).flat_map(gather::places).collect();
+        unread.retain(|(first, _)| !self.used.alloc.bitmap().contains(*first));
+        gather::start_reading(&*self.devices.block, &unread);
         let unclaimed = |block: &Block| match block {
             Block::Plain { phys, .. } if !self.used.alloc.bitmap().contains(*phys) => Some(*phys),
             _ => None,
@@ -465,7 +486,7 @@ impl Check<'_> {
                 self.report_lost(line);
             }
         }
-        if !is_first {
+        if !is_first || self.depth == Depth::Metadata {
             return self.used.bad.get(&places[0]).cloned();
         }
         let why = read(self).err()?;

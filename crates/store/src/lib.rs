@@ -85,7 +85,7 @@ mod wal;
 pub use convert::converted_bytes;
 pub use defragment::{Scattered, Scrubbed};
 pub use device::{BlockDevice, Devices, FileDevice};
-pub use fsck::{Finding, Remedy, fsck, fsck_devices};
+pub use fsck::{Depth, Finding, Remedy, fsck, fsck_devices, fsck_to};
 pub use kv::{KvError, Table};
 pub use raw::{
     CREATED_FILE, Contents, DeviceError, DevicePaths, Identity, Role, SIZE_MIN as DEVICE_SIZE_MIN, check_not_in_use,

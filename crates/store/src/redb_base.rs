@@ -83,7 +83,11 @@ impl RedbBase {
     /// # Errors
     /// [`KvError::Damaged`] if it is damaged; nothing is changed then.
     pub fn open_checked(device: Arc<dyn BlockDevice>, cache_bytes: usize) -> Result<Self, KvError> {
+        /// The kernel may read no more ahead at a time.
+        const PART: usize = 128 << 10;
         let checked = || {
+            // The check goes through the pages in the order of their keys, which would take hours on a hard disk.
+            (0..device.len()).step_by(PART).for_each(|at| device.start_reading(at, PART));
             let pages = PageSums::over(device.clone());
             // On a copy, since redb's check repairs what it finds, which may revert to an earlier state.
             let copy = scratch::over_one(&pages);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::alloc::Allocator;
 use crate::chunk_map::{CountedOwners, owners_key};
 use crate::device::{Access, Devices};
-use crate::fsck::{Finding, Remedy, fsck_files, is_wrong_device};
+use crate::fsck::{Depth, Finding, Remedy, fsck_files, is_wrong_device};
 use crate::kv::{self, KvBase, KvError, Table};
 use crate::onode::{BLOCK, Chunk, Onode, chunk_key};
 use crate::overlay::{Layers, Overlay};
@@ -32,7 +32,7 @@ pub struct Repaired {
 ///
 /// # Errors
 /// If there is no store, it is in use, or a device cannot be used. A store that is too damaged to open is not an error but a finding.
-pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
+pub fn repair(dir: &Path, depth: Depth, dry_run: bool) -> Result<Repaired, OpenError> {
     let restored = if raw::is_linked(dir) { raw::restore_superblock(dir, dry_run)? } else { None };
     if dry_run && let Some(line) = restored {
         // Without it, nothing else can be checked.
@@ -42,7 +42,7 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
     let _lock = superblock::lock(dir)?;
     let disk = dir.display().to_string();
     let mut done = match open_existing(dir, &superblock, Access::Write) {
-        Ok(devices) => repair_files(&devices, &superblock, &disk, dry_run)?,
+        Ok(devices) => repair_files(&devices, &superblock, &disk, depth, dry_run)?,
         // The data may well be intact, and the error says what to do.
         Err(e) if is_wrong_device(&e) => return Err(e),
         Err(OpenError::Io(e)) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
@@ -55,8 +55,14 @@ pub fn repair(dir: &Path, dry_run: bool) -> Result<Repaired, OpenError> {
     Ok(done)
 }
 
-fn repair_files(devices: &Devices, superblock: &Superblock, disk: &str, dry_run: bool) -> Result<Repaired, OpenError> {
-    let findings = fsck_files(devices, superblock);
+fn repair_files(
+    devices: &Devices,
+    superblock: &Superblock,
+    disk: &str,
+    depth: Depth,
+    dry_run: bool,
+) -> Result<Repaired, OpenError> {
+    let findings = fsck_files(devices, superblock, depth);
     let (can, cannot): (Vec<Finding>, Vec<Finding>) = findings.into_iter().partition(|f| {
         matches!(
             f.1,
@@ -263,7 +269,7 @@ mod tests {
         stray.set(Table::Omap, &key::numbered(77, b"key"), Some(b"value"));
         base.apply(&stray, base.mark().unwrap()).unwrap();
         drop(base);
-        let run = |dry_run| repair_files(&disk.devices(), &superblock, "sim", dry_run).unwrap();
+        let run = |dry_run| repair_files(&disk.devices(), &superblock, "sim", Depth::All, dry_run).unwrap();
         for dry_run in [true, false] {
             let done = run(dry_run);
             assert!(done.repaired.len() == 2 && done.unrepaired.is_empty(), "{done:?}");
@@ -315,8 +321,17 @@ mod tests {
 
     /// How many findings are repaired, and how many are not.
     fn repair_disk(disk: &SimDisk) -> (usize, usize) {
-        let done = repair_files(&disk.devices(), &superblock(), "sim", false).unwrap();
+        let done = repair_files(&disk.devices(), &superblock(), "sim", Depth::All, false).unwrap();
         (done.repaired.len(), done.unrepaired.len())
+    }
+
+    #[test]
+    fn a_repair_of_the_metadata_alone_corrects_as_much_and_reads_no_data() {
+        let disk = disk_with_owners(one_more);
+        disk.block.write_at(BLOCK, &[0; 5 * BLOCK as usize]).unwrap();
+        let done = repair_files(&disk.devices(), &superblock(), "sim", Depth::Metadata, false).unwrap();
+        assert_eq!((done.repaired.len(), done.unrepaired.len()), (1, 0));
+        assert_eq!(repair_disk(&disk), (0, 2));
     }
 
     #[test]
@@ -369,7 +384,7 @@ mod tests {
         base.apply(&stray, base.mark().unwrap()).unwrap();
         drop(base);
 
-        let found = fsck_files(&disk.devices(), &superblock());
+        let found = fsck_files(&disk.devices(), &superblock(), Depth::All);
         assert!(found.iter().any(|f| f.1 == Remedy::DropChunk(id, 5)), "{found:?}");
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(found.len(), 0), (0, 0)]);
         assert_eq!(self::rows(&disk, Table::Chunk), rows);
@@ -408,7 +423,7 @@ mod tests {
         base.set_usage(&used, &space).unwrap();
 
         let (devices, superblock) = disk.raw_devices().unwrap();
-        assert_eq!(repair_files(&devices, &superblock, "sim", false).unwrap().repaired.len(), 1);
+        assert_eq!(repair_files(&devices, &superblock, "sim", Depth::All, false).unwrap().repaired.len(), 1);
         open().unwrap();
     }
 
@@ -436,7 +451,7 @@ mod tests {
 
         for findings in [1, 0] {
             let (devices, superblock) = disk.raw_devices().unwrap();
-            let done = repair_files(&devices, &superblock, "sim", false).unwrap();
+            let done = repair_files(&devices, &superblock, "sim", Depth::All, false).unwrap();
             assert!(done.repaired.len() == findings && done.unrepaired.is_empty(), "{done:?}");
         }
         assert!(open().read(coll, &object("a"), 0, 2 << 20).unwrap().unwrap() == data);
@@ -483,7 +498,7 @@ mod tests {
         wrong.set(Table::Coll, coll, None);
         base.apply(&wrong, base.mark().unwrap()).unwrap();
         drop(base);
-        let found = fsck_files(&disk.devices(), &superblock());
+        let found = fsck_files(&disk.devices(), &superblock(), Depth::All);
         assert!(found.len() == 2 && found.iter().all(|f| f.0.ends_with("belongs to no collection")), "{found:?}");
     }
 

@@ -214,7 +214,7 @@ pub(crate) fn stop(dir: &ClusterDir, daemon: &Daemon) -> Result<()> {
 pub(crate) fn restart(dir: &ClusterDir, daemon: &Daemon, timeout: Duration) -> Result<()> {
     stop(dir, daemon)?;
     if has_systemd(dir) {
-        return start(dir, daemon);
+        return start(dir, daemon).and_then(|()| process::wait_loaded(dir, daemon, timeout));
     }
     let mut child = process::spawn(dir, daemon)?;
     process::wait_ready(dir, daemon, &mut child, timeout)

@@ -223,6 +223,7 @@ impl TreeBase {
         base.lock().write_header()?;
         // If nobody can tell, it is looked for.
         if base.is_noted().unwrap_or(true) {
+            tracing::info!("checking all metadata, since some could not be read before");
             base.check()?;
             base.storage.device().write_at(NOTE_AT, &[0; PAGE]).map_err(unwritable)?;
         }

@@ -229,7 +229,7 @@ fn a_file_that_was_emptied_does_not_pass_for_a_new_store_and_repair_says_what_he
         std::fs::File::options().write(true).open(dir.0.join(name)).unwrap().set_len(0).unwrap();
         let refused = Store::open_unthreaded(&dir.0, Options::default()).map(drop);
         assert!(matches!(refused, Err(OpenError::EmptyFile(n)) if n == name), "{refused:?}");
-        let done = store::repair(&dir.0, false).unwrap();
+        let done = store::repair(&dir.0, store::Depth::All, false).unwrap();
         assert!(done.repaired.is_empty() && done.unrepaired[0].1.contains("move"), "{done:?}");
     }
 }

@@ -86,7 +86,7 @@ fn the_log_is_not_replayed_into_the_data_of_another_store() {
     swap();
     let refused = Store::open_unthreaded(&dir.0, options()).unwrap_err().to_string();
     assert!(refused.contains("`block` belongs to another store"), "{refused}");
-    assert_eq!(store::repair(&dir.0, false).unwrap_err().to_string(), refused);
+    assert_eq!(store::repair(&dir.0, store::Depth::All, false).unwrap_err().to_string(), refused);
     swap();
     assert!(read(&other, "block") == before);
     assert_eq!((fsck(&dir.0), fsck(&other.0)), (vec![], vec![]));

@@ -261,7 +261,7 @@ fn a_repair_does_not_give_up_a_store_whose_faster_device_is_shrunk_replaced_or_n
     };
     let [dir, earlier] = [1, 2].map(|n| lab.mkfs(&format!("osd.{n}"), &with_db(n)).unwrap());
     let refused = |why: &str| {
-        let error = types::error_chain(&store::repair(&dir, false).unwrap_err());
+        let error = types::error_chain(&store::repair(&dir, store::Depth::All, false).unwrap_err());
         assert!(error.contains(why), "{error}");
     };
     lab.device("db1", 70 * MIB);
@@ -325,14 +325,14 @@ fn a_repair_restores_no_superblock_of_another_store() {
     });
     fs::rename(lab.path("osd.10.db"), lab.path("osd.1.db")).unwrap();
     overwrite(&lab.path("osd.1.db"), 0, b"somebody's data");
-    let refused = types::error_chain(&store::repair(&dir, false).unwrap_err());
+    let refused = types::error_chain(&store::repair(&dir, store::Depth::All, false).unwrap_err());
     assert!(refused.contains("osd.1.db holds remains of another store"), "{refused}");
     assert!(fs::read(lab.path("osd.1.db")).unwrap().starts_with(b"somebody's data"));
     // With a single device, only the folder can tell.
     let single = lab.store("osd.100");
     fs::write(single.join("uuid"), Uuid::from_random([77; 16]).to_string()).unwrap();
     overwrite(&lab.path("osd.100.disk"), 0, b"somebody's data");
-    assert!(store::repair(&single, false).is_err());
+    assert!(store::repair(&single, store::Depth::All, false).is_err());
 }
 
 #[test]
@@ -380,12 +380,12 @@ fn a_superblock_that_was_wiped_is_restored_from_its_copy_unless_something_else_i
     assert!(refused.contains("`spirula store repair` restores its superblock"), "{refused}");
     assert!(lab.mkfs("osd.2", &on(device.clone())).unwrap_err().contains("the store of osd.1"));
     for dry_run in [true, false] {
-        assert_eq!(store::repair(&dir, dry_run).unwrap().repaired.len(), 1);
+        assert_eq!(store::repair(&dir, store::Depth::All, dry_run).unwrap().repaired.len(), 1);
     }
     Store::open_unthreaded(&dir, Options::default()).unwrap().close().unwrap();
     overwrite(&device, 0, b"XFSB");
     assert!(error(Store::open_unthreaded(&dir, Options::default())).contains("an XFS file system"));
-    let untouched = store::repair(&dir, false).map(drop).unwrap_err();
+    let untouched = store::repair(&dir, store::Depth::All, false).map(drop).unwrap_err();
     assert!(types::error_chain(&untouched).contains("an XFS file system"));
 }
 
