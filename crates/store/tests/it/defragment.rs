@@ -251,8 +251,8 @@ fn a_nearly_full_disk_is_left_as_it_is() {
 }
 
 #[test]
-fn a_move_skips_free_space_that_is_just_as_scattered_or_gives_up() {
-    for (step, gaps, moves) in [(25, 40, 1), (2, 40, 1), (2, 500, 0)] {
+fn a_move_skips_free_space_that_is_just_as_scattered() {
+    for (step, gaps) in [(25, 40), (2, 40), (2, 500)] {
         let mut pair = Pair::fragmented(Place::Files, 24);
         let data = random(&mut pair.rng, 1024);
         pair.apply(vec![write(1, 0, data)]);
@@ -261,7 +261,7 @@ fn a_move_skips_free_space_that_is_just_as_scattered_or_gives_up() {
         // The search for free blocks begins at the front again.
         pair.store.close().unwrap();
         pair.store = open(&pair.disk).unwrap();
-        assert_eq!((pair.defragment(0), pair.requests(0) < 12), (moves, moves > 0), "{gaps} gaps");
+        assert_eq!((pair.defragment(0), pair.requests(0) < 12), (1, true), "{gaps} gaps");
         pair.check();
     }
 }

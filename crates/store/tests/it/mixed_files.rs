@@ -52,7 +52,7 @@ fn refusal(dir: &Dir, name: &str, other: &[u8]) -> String {
 fn old_metadata_does_not_make_the_log_overwrite_newer_data() {
     let dir = new("reused", 1);
     let old = read(&dir, "kv");
-    for len in [SMALL, LARGE, LARGE] {
+    for len in [SMALL, LARGE, LARGE, LARGE] {
         run(&dir, &[write(len)]).close().unwrap();
     }
     assert!(refusal(&dir, "kv", &old).contains("the metadata is older than the log"));
