@@ -7,7 +7,7 @@ use messages::{Body, Message};
 use node::Level;
 use os::{Coll, ObjectRead, TxOp};
 use osdmap::OsdMap;
-use types::{EVersion, Epoch, GHObject, HObject, ObjectInfo, PgInfo, SpgId};
+use types::{EVersion, Epoch, GHObject, HObject, ObjectInfo, PastIntervals, PgHistory, PgInfo, SpgId};
 
 use crate::copy::PgCopy;
 use crate::early_history::EarlyHistory;
@@ -33,13 +33,16 @@ impl Pg {
         remains: Option<PgInfo>,
         maps: &dyn Fn(Epoch) -> Option<Arc<OsdMap>>,
     ) -> Self {
-        let epoch = crate::route::creation_epoch(msg).unwrap_or(env.map.epoch);
-        let (history, past) = match &msg.body {
-            Body::MOSDPGNotify2(m) => (m.notify.info.history.clone(), m.notify.past_intervals.clone()),
-            Body::MOSDPGLog(m) => (m.info.history.clone(), m.past_intervals.clone()),
-            _ => Default::default(),
+        let as_of = |epoch, info: &PgInfo, past: &PastIntervals| {
+            EarlyHistory::as_of(id, epoch, info.history.clone(), past.clone())
         };
-        Self::create_with(EarlyHistory::as_of(id, epoch, history, past), env, remains, maps)
+        let early = match &msg.body {
+            Body::MOSDPGNotify2(m) => as_of(m.notify.epoch_sent, &m.notify.info, &m.notify.past_intervals),
+            // A primary may activate a PG thousands of epochs after its peering began.
+            Body::MOSDPGLog(m) => as_of(m.query_epoch, &m.info, &m.past_intervals).brought_up_to(m.epoch),
+            _ => EarlyHistory::as_of(id, env.map.epoch, PgHistory::default(), PastIntervals::default()),
+        };
+        Self::create_with(early, env, remains, maps)
     }
 
     /// Creates an empty PG, and brings it to `env.map`.

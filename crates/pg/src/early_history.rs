@@ -43,6 +43,14 @@ impl EarlyHistory {
         Self { id, history, past, reset: epoch, next: epoch, last: None }
     }
 
+    /// The peer that it is from had reached this later epoch. If that has seen no new interval, its maps need not be read again.
+    pub(crate) fn brought_up_to(mut self, epoch: Epoch) -> Self {
+        if self.history.same_interval_since <= self.next {
+            self.next = self.next.max(epoch);
+        }
+        self
+    }
+
     pub fn created(&self) -> Epoch {
         self.history.epoch_created
     }

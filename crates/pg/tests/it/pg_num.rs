@@ -68,6 +68,15 @@ fn a_split_shares_out_objects_log_and_counts_by_the_hash() {
     assert_eq!((sum(parent) + sum(&child), child.info().history.epoch_created), (11, c.map().epoch));
 }
 
+#[test]
+fn a_replica_of_a_pg_that_is_activated_late_does_not_read_all_maps_since_its_creation() {
+    let mut c = Cluster::new(2, 2, 1);
+    (0..100).for_each(|_| c.next_map(|_, _| ()));
+    c.settle();
+    assert!((1..10).contains(&c.maps_read_for_peers), "{}", c.maps_read_for_peers);
+    assert!(c.pg(c.primary()).is_some_and(Pg::is_active_everywhere));
+}
+
 /// A PG has moved away from this OSD, which pauses for a minute after each object that it deletes.
 fn deleting_slowly() -> (Cluster, OsdId) {
     let mut c = Cluster::new(2, 1, 1);

@@ -133,6 +133,8 @@ pub struct Cluster {
     pub pushed: usize,
     /// The most clones that a piece or a pull of a clone has described.
     pub most_clones_described: usize,
+    /// How many maps were read for PGs that a peer's message has created.
+    pub maps_read_for_peers: usize,
     /// How many writes for replicas had splices.
     pub spliced: usize,
     /// Bytes of data that PGs have had read.
@@ -215,6 +217,7 @@ impl Cluster {
             copied: Vec::new(),
             pushed: 0,
             most_clones_described: 0,
+            maps_read_for_peers: 0,
             spliced: 0,
             bytes_read: 0,
             scrub_reads: Vec::new(),
@@ -622,10 +625,12 @@ impl Cluster {
         match self.with_env(to, &map, |_, env| pg::stray_message(env, &msg, remains.as_ref())) {
             Stray::Create => {
                 let (pgid, maps) = (self.pgid, self.maps.clone());
-                let lookup = move |e: Epoch| maps.get(e as usize).cloned();
+                let reads = std::cell::Cell::new(0);
+                let lookup = |e: Epoch| maps.get(e as usize).cloned().inspect(|_| reads.update(|n| n + 1));
                 self.with_env(to, &map, |host, env| {
                     host.pg = Some(Pg::create_for_peer(pgid, env, &msg, remains, &lookup));
                 });
+                self.maps_read_for_peers += reads.get();
                 self.with_pg(to, Pg::activate_map);
                 self.with_pg(to, |pg, env| pg.peer_message(env, from, msg));
             }
