@@ -7,12 +7,12 @@
 //! that point are reused before blocks that were never written: the file system or thin volume below has already
 //! allocated them, and writes them at least twice as fast (ext4 on a thin volume, with syncs: 0.9 GB/s against 0.4).
 //!
-//! Small overwrites leave gaps that never join, since some block between them stays. Once these are most of the free space,
-//! or a file is several times as large as its data, small writes go there, and leave the stretches to large ones.
-//!
 //! As a result, every block below the highest one ever allocated has been written, and the file system holds space for
 //! it, except for [holes](crate::holes) and up to 1 MiB that [`Allocator::alloc_apart`] has set aside. While the file system
 //! is low on space ([`Allocator::reuse_first`]), only these blocks are allocated as long as there are enough of them.
+//!
+//! Small overwrites leave gaps that never join, since some block between them stays. Once these are most of the free space,
+//! or a file is several times as large as its data, small writes go there, and leave the stretches to large ones.
 
 use std::ops::Range;
 
@@ -180,12 +180,15 @@ impl Allocator {
 
     /// Allocates `n` blocks in as few runs as a search from the cursor finds; `None` if fewer are free.
     pub fn alloc(&mut self, n: u64) -> Option<Vec<Run>> {
-        self.alloc_if(n, |_| true)
+        let runs = self.take(n, n < STRETCH && self.fills_gaps())?;
+        runs.iter().for_each(|(first, n)| self.mark_filled(*first..first + n));
+        Some(runs)
     }
 
-    /// As [`Self::alloc`], if `suits` accepts the runs. Otherwise the next search begins behind them.
+    /// As [`Self::alloc`] without a preference for gaps, if `suits` accepts the runs. Otherwise the next search begins behind
+    /// them.
     pub fn alloc_if(&mut self, n: u64, suits: impl FnOnce(&[Run]) -> bool) -> Option<Vec<Run>> {
-        let runs = self.take(n)?;
+        let runs = self.take(n, false)?;
         if !suits(&runs) {
             runs.iter().for_each(|(first, n)| _ = self.used.change(*first..first + n, false));
             self.cursor = self.cursor.min(self.never_written);
@@ -196,23 +199,16 @@ impl Allocator {
     }
 
     /// Searches `n` blocks, and marks them as used.
-    fn take(&mut self, n: u64) -> Option<Vec<Run>> {
+    fn take(&mut self, n: u64, prefers_gaps: bool) -> Option<Vec<Run>> {
         if self.blocks - self.used() < n {
             return None;
         }
         if self.behind >= RETURN_AFTER {
             self.go_to(self.first_behind);
         }
-        // Blocks in use behind a limit count as well, so this errs on the safe side.
-        let is_enough = |limit: Phys| limit.saturating_sub(self.used()) >= n;
-        // Overwritten data wanders through all that it may use, so the space for long runs is given up by halves.
-        let mut limits = (0..4).map(|halvings| self.blocks - ((self.blocks - self.data_end) >> halvings));
-        let limit = match self.reuse_first {
-            true if is_enough(self.never_written) => self.never_written,
-            _ => limits.find(|limit| is_enough(*limit)).unwrap_or(self.blocks),
-        };
+        let limit = self.limit_for(n);
         let skips_holes = self.reuse_first && self.holes.len() > 0 && self.spare() >= n;
-        let mut runs = if n < STRETCH && self.fills_gaps() { self.take_gaps(n, limit) } else { Vec::new() };
+        let mut runs = if prefers_gaps { self.take_gaps(n, limit) } else { Vec::new() };
         let mut left = n - runs.iter().map(|(_, n)| n).sum::<u64>();
         // Many blocks skip gaps that would split them into small pieces, unless there is nothing else.
         let mut skips_gaps = true;
@@ -246,11 +242,24 @@ impl Allocator {
         Some(runs)
     }
 
+    /// The block before which `n` more are placed.
+    fn limit_for(&self, n: u64) -> Phys {
+        // Blocks in use behind a limit count as well, so this errs on the safe side.
+        let is_enough = |limit: Phys| limit.saturating_sub(self.used()) >= n;
+        // Overwritten data wanders through all that it may use, so the space for long runs is given up by halves.
+        let mut limits = (0..4).map(|halvings| self.blocks - ((self.blocks - self.data_end) >> halvings));
+        match self.reuse_first {
+            true if is_enough(self.never_written) => self.never_written,
+            _ => limits.find(|limit| is_enough(*limit)).unwrap_or(self.blocks),
+        }
+    }
+
     /// Whether small writes should go into the gaps between used blocks, although that makes them slower.
     fn fills_gaps(&self) -> bool {
         let is_file = self.data_end == self.blocks;
         let in_file = if is_file { GAPS_PER_USED * self.used() + GAPS_BESIDES } else { u64::MAX };
-        !self.reuse_first && self.used.in_gaps() > in_file.min((self.blocks - self.used()) / 2).max(RETURN_AFTER)
+        let free = self.limit_for(1) - self.used();
+        !self.reuse_first && self.used.in_gaps() > in_file.min(free / 2).max(RETURN_AFTER)
     }
 
     /// Takes up to `n` blocks below `limit` from gaps, as far as a short search finds any that are long enough.
@@ -520,13 +529,46 @@ mod tests {
 
     #[test]
     fn small_writes_leave_the_last_stretches_to_large_ones() {
-        let (blocks, stretches) = (1 << 19, 1 << 14);
+        // A raw device that is 90 % full.
+        let (blocks, stretches) = (1 << 22, 1 << 14);
         let mut a = Allocator::new(blocks);
-        a.alloc(blocks - 1).unwrap();
-        (2 * stretches..blocks).step_by(4).for_each(|block| a.free((block, 1)));
+        a.prefer_runs_at_end();
+        a.alloc(a.data_end - 1).unwrap();
+        (2 * stretches..a.data_end).step_by(28).for_each(|block| a.free((block, 1)));
         a.free((stretches, stretches));
         (0..stretches).for_each(|_| _ = a.alloc(1).unwrap());
-        assert_eq!([1024, 8].map(|n| a.alloc(n).unwrap().len()), [1, 1]);
+        assert_eq!(a.alloc(1024).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn blocks_from_gaps_are_given_out_once_too() {
+        for is_raw in [false, true] {
+            let (mut a, mut taken, mut runs) = (Allocator::new(1 << 18), Bitmap::default(), Vec::new());
+            if is_raw {
+                a.prefer_runs_at_end();
+            }
+            let (mut state, mut with_gaps) = (7_u64, 0);
+            for _ in 0..150_000 {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                let (random, n) =
+                    ((state >> 33) as usize, [1, 1, 1, 1, 1, 2, 4, 17, 40, 70][(state >> 20) as usize % 10]);
+                if a.used() > a.blocks() * 3 / 4 {
+                    let (first, n) = runs.swap_remove(random % runs.len());
+                    a.free((first, n));
+                    taken.change(first..first + n, false);
+                    continue;
+                }
+                with_gaps += u32::from(a.fills_gaps());
+                let new = if random % 2 == 0 { a.alloc(n) } else { a.alloc_apart(n) }.unwrap();
+                assert!(new.iter().all(|(first, n)| *first > 0 && *n > 0 && first + n <= a.never_written()), "{new:?}");
+                assert_eq!(new.iter().map(|(first, n)| taken.change(*first..first + n, true)).sum::<u64>(), n);
+                runs.extend(new);
+            }
+            taken.insert(0);
+            let mut stored = Bitmap::default();
+            stored.append_encoded(&taken.encode(0, usize::MAX).0).unwrap();
+            assert!(stored == a.used && stored.in_gaps() == a.used.in_gaps() && with_gaps > 1000, "{with_gaps}");
+        }
     }
 
     #[test]
