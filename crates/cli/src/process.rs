@@ -259,12 +259,14 @@ impl Default for StartReport {
 /// # Errors
 /// If it does neither in time.
 pub fn wait_answering(dir: &ClusterDir, daemon: &Daemon, timeout: Duration) -> Result<()> {
-    let mut deadline = StartDeadline::after(timeout, pid(dir, daemon).map(i32::cast_unsigned));
+    // That it reads proves nothing here: it may be serving clients, and have lost its socket.
+    let mut deadline = StartDeadline::after(timeout, None);
     while pid(dir, daemon).is_some() && std::os::unix::net::UnixStream::connect(dir.socket(daemon)).is_err() {
         interrupt::check()?;
         if deadline.has_passed(dir, daemon) {
             bail!(
-                "{daemon} is running but has not answered for {} s: end it with `spirula kill {daemon}`",
+                "{daemon} is running but has not answered for {} s: end it with `spirula kill {daemon}`, unless its log \
+                 says that it is checking all metadata",
                 timeout.as_secs()
             );
         }
@@ -291,7 +293,7 @@ pub fn wait_loaded(dir: &ClusterDir, daemon: &Daemon, timeout: Duration) -> Resu
     Ok(())
 }
 
-/// Waits until a started daemon answers on its admin socket. One that still reads its store at the deadline counts as
+/// Waits until a started daemon answers on its admin socket. One that accepts connections at the deadline counts as
 /// started.
 ///
 /// # Errors
