@@ -69,7 +69,7 @@ pub fn run(dir: &ClusterDir, daemon: &Daemon) -> Result<i32> {
 
 /// The key in the metadata of a monitor's store for the names of the cluster's first monitors.
 const FOUNDERS: &str = "founders";
-/// The size of a monitor's store, in a sparse file.
+/// The first size of a monitor's store, in a sparse file.
 const MON_STORE_BYTES: u64 = 4 << 30;
 /// How many writes an OSD compresses at once, and how many threads share a large one. A host has several OSDs, which
 /// share its cores.
@@ -473,7 +473,8 @@ fn open_store(
     // It may just have been moved here.
     store::durable::sync_folder(&dir.data(owner)).map_err(|e| explain(e.into()))?;
     let discard = conf::discards(&common.conf, &owner.to_string());
-    let mut options = store::Options { discard, ..store::Options::default() };
+    let grows = matches!(owner, Daemon::Mon(_));
+    let mut options = store::Options { discard, grows, ..store::Options::default() };
     if let Daemon::Osd(_) = owner {
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);

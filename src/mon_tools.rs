@@ -57,7 +57,7 @@ pub fn run(command: &MonCommand) -> Result<i32> {
     let (unfinished, path) = (data.join("store/unfinished"), data.join("store"));
     let _ = std::fs::remove_dir_all(&unfinished);
     daemon::make_mon_store(&unfinished, fsid, &daemon, name)?;
-    let store = Store::open_unthreaded(&unfinished, Options::default())?;
+    let store = Store::open_unthreaded(&unfinished, Options { grows: true, ..Options::default() })?;
     store.submit(1, &txn)?;
     store.commit_step()?;
     store.close()?;

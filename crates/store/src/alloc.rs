@@ -120,6 +120,12 @@ impl Allocator {
         self.data_end = self.blocks - self.blocks / 16;
     }
 
+    /// Adds free blocks at the end of a file.
+    pub fn enlarge(&mut self, blocks: u64) {
+        self.blocks = blocks.clamp(self.blocks, BLOCKS_MAX);
+        self.data_end = self.blocks;
+    }
+
     pub fn blocks(&self) -> u64 {
         self.blocks
     }
@@ -258,8 +264,8 @@ impl Allocator {
     fn fills_gaps(&self) -> bool {
         let is_file = self.data_end == self.blocks;
         let in_file = if is_file { GAPS_PER_USED * self.used() + GAPS_BESIDES } else { u64::MAX };
-        let free = self.limit_for(1) - self.used();
-        !self.reuse_first && self.used.in_gaps() > in_file.min(free / 2).max(RETURN_AFTER)
+        let gaps = self.used.in_gaps();
+        !self.reuse_first && gaps > RETURN_AFTER && gaps > in_file.min((self.limit_for(1) - self.used()) / 2)
     }
 
     /// Takes up to `n` blocks below `limit` from gaps, as far as a short search finds any that are long enough.

@@ -10,7 +10,7 @@
 //! ```
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -100,6 +100,8 @@ pub struct Committer {
     unreported: Mutex<Vec<u64>>,
     /// [`Layout::is_fragmented`], as of the last step of tidying.
     was_fragmented: AtomicBool,
+    /// How often the checkpoint thread has found nothing to tidy.
+    tidy_ends: AtomicU64,
 }
 
 /// A durable batch.
@@ -167,6 +169,7 @@ impl Committer {
             pace: Mutex::default(),
             unreported: Mutex::default(),
             was_fragmented: AtomicBool::new(false),
+            tidy_ends: AtomicU64::new(0),
         }
     }
 
@@ -667,6 +670,7 @@ impl Committer {
             if self.tidy()? {
                 continue;
             }
+            self.tidy_ends.fetch_add(1, Ordering::Relaxed);
             has_changed = false;
             let next_txn = self.next_txn();
             self.wait_for_progress(seen);
@@ -731,6 +735,21 @@ impl Committer {
             self.notify_progress();
             self.wait_for_progress(seen + 1);
         }
+    }
+
+    /// After [`Self::reclaim`]: waits for merges as long as they are `needed`, and get anywhere.
+    pub fn await_merges(&self, threads: bool, needed: &dyn Fn() -> bool) -> Result<(), String> {
+        const POLL: Duration = Duration::from_millis(5);
+        if !threads {
+            while needed() && self.tidy()? {}
+            return Ok(());
+        }
+        let ends = self.tidy_ends.load(Ordering::Relaxed);
+        while needed() && self.tidy_ends.load(Ordering::Relaxed) == ends && !self.failed() {
+            self.notify_progress();
+            self.wait_for_progress_within(self.progress_count(), POLL);
+        }
+        Ok(())
     }
 }
 

@@ -47,7 +47,7 @@ impl Shared {
                 let kept = match self.free_in_snapshots.load(Ordering::Relaxed) > 0 {
                     true => 0,
                     // Even if others take all that is returned, the OSD is only about four fifths full.
-                    false => 2 * reserve(self.size) + (used + self.devices.kv.len()) / 4,
+                    false => 2 * reserve(self.size()) + (used + self.devices.kv.len()) / 4,
                 };
                 self.hole_puncher.run(&*self.devices.block, &free, kept / BLOCK)
             }

@@ -41,6 +41,7 @@ mod extent;
 mod freed;
 mod fsck;
 mod gather;
+mod growth;
 mod holes;
 mod key;
 mod key_filter;

@@ -54,6 +54,8 @@ pub struct Options {
     pub compression_threads: usize,
     /// The OSD's own objects may take the blocks that are kept for metadata. For tools that write one before they delete data.
     pub uses_last_blocks: bool,
+    /// A store in files doubles its size whenever it is half full, so that only its file system limits it.
+    pub grows: bool,
 }
 
 impl Default for Options {
@@ -69,6 +71,7 @@ impl Default for Options {
             discard: false,
             compression_threads: 1,
             uses_last_blocks: false,
+            grows: false,
         }
     }
 }
@@ -189,8 +192,7 @@ pub struct Shared {
     pub options: Options,
     /// The name of this disk in messages.
     pub disk: String,
-    /// Maximum size of data, log and metadata together.
-    pub size: u64,
+    size: AtomicU64,
     pub wal_ring: u64,
     pub state: RwLock<State>,
     /// Data that is not in its final place yet, by first block.
@@ -228,7 +230,7 @@ impl Shared {
             devices,
             options,
             disk,
-            size,
+            size: size.into(),
             wal_ring,
             state: RwLock::new(state),
             pending: Mutex::default(),
@@ -244,6 +246,17 @@ impl Shared {
             large_writes: AtomicU32::new(0),
             cache_bytes: AtomicUsize::new(0),
         }
+    }
+
+    /// Maximum size of data, log and metadata together.
+    pub fn size(&self) -> u64 {
+        self.size.load(Ordering::Relaxed)
+    }
+
+    /// Raises it. The superblock on the disk must allow that already.
+    pub fn enlarge(&self, size: u64) {
+        self.read_state().alloc.lock().enlarge(size / BLOCK);
+        self.size.store(size, Ordering::Relaxed);
     }
 
     /// Whether the current large write goes through the page cache; every third one does. This way a third of the reads
@@ -294,13 +307,13 @@ impl Shared {
 
     /// Whether the file system has so little space left that the log file must not grow.
     pub fn is_low_on_space(&self) -> bool {
-        self.space().is_some_and(|space| space.free < (self.size / 8).min(LOW_BELOW))
+        self.space().is_some_and(|space| space.free < (self.size() / 8).min(LOW_BELOW))
     }
 
     /// Whether blocks that have been written before should be reused first. This begins long before space is scarce:
     /// others may use it up at any time, and accepted writes must still find space.
     pub fn should_reuse_blocks(&self) -> bool {
-        self.space().is_some_and(|space| space.free < (self.size / 2).min(REUSE_BELOW))
+        self.space().is_some_and(|space| space.free < (self.size() / 2).min(REUSE_BELOW))
     }
 
     // A poisoned lock is no problem: the panic has already ended the operation, and a transaction is only added to the
@@ -362,7 +375,7 @@ impl Shared {
             false => self.wal_ring + self.devices.kv.len(),
         };
         let used = allocated + internal_metadata + kept;
-        let (mut total, mut available) = (self.size, self.size.saturating_sub(used));
+        let (mut total, mut available) = (self.size(), self.size().saturating_sub(used));
         if let Some(mut space) = self.space() {
             space.data -= self.free_in_snapshots.load(Ordering::Relaxed).min(space.data.saturating_sub(allocated));
             total = total.min(space.total);
@@ -448,7 +461,7 @@ impl Shared {
 
     /// The reserve; more on a raw device if the rows that wait for a checkpoint would take most of it.
     fn kept_from_data(&self, state: &State) -> u64 {
-        let reserve = reserve(self.size);
+        let reserve = reserve(self.size());
         let needed = if self.devices.layout.is_raw() { state.layers.checkpoint_bytes() + reserve / 4 } else { 0 };
         if needed <= reserve {
             return reserve;
@@ -463,8 +476,8 @@ impl Shared {
         let kept = match &self.devices.layout {
             _ if self.options.uses_last_blocks => 0,
             // Less than a segment is of no use to metadata, and may be all that it has left.
-            Layout::Raw(segments) if segments.segment_bytes() > reserve(self.size) / 8 => KEPT_FOR_TOOLS,
-            _ => reserve(self.size) / 8,
+            Layout::Raw(segments) if segments.segment_bytes() > reserve(self.size()) / 8 => KEPT_FOR_TOOLS,
+            _ => reserve(self.size()) / 8,
         };
         self.spare_blocks_keeping(state, kept)
     }
@@ -493,9 +506,9 @@ impl Shared {
             return Ok(());
         }
         // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
-        let kept = state.layers.checkpoint_bytes() + (4 * bytes).min(reserve(self.size) / 2);
+        let kept = state.layers.checkpoint_bytes() + (4 * bytes).min(reserve(self.size()) / 2);
         // Merges need some space, and the OSD cannot start without writing maps.
-        let mut room = segments.room_keeping(reserve(self.size) / 4);
+        let mut room = segments.room_keeping(reserve(self.size()) / 4);
         if room < kept + bytes {
             let longest = state.layers.overlays().chain([changes]).flat_map(Overlay::sizes_set).max();
             // A merge may take the other half.
@@ -520,17 +533,25 @@ impl Shared {
         waiting >= ROWS_CHECKED_MIN && (2 * waiting).checked_sub(room()).is_some_and(|lacking| lacking > gaps() / 2)
     }
 
+    /// Whether the metadata of a raw device has taken half of the reserve. More removals could leave no room for the merge that
+    /// frees their space.
+    pub fn is_merge_urgent(&self) -> bool {
+        let Layout::Raw(segments) = &self.devices.layout else { return false };
+        let lacking = (reserve(self.size()) / 2).saturating_sub(segments.room_keeping(0));
+        lacking > 0 && lacking > self.read_state().layers.base.unused(0)
+    }
+
     /// The blocks that may be taken for work that can be left undone: not the last ones, of the store or of its file system.
     pub fn spare_blocks_for_optional(&self, state: &State) -> u64 {
         let used = state.alloc.lock().used_by_data() * BLOCK;
         let on_volume = self.space().map_or(u64::MAX, |space| space.left(used) / BLOCK);
-        self.spare_blocks(state).min(on_volume).saturating_sub(reserve(self.size) / BLOCK)
+        self.spare_blocks(state).min(on_volume).saturating_sub(reserve(self.size()) / BLOCK)
     }
 
     fn spare_blocks_keeping(&self, state: &State, for_metadata: u64) -> u64 {
         // Only a raw device has its metadata among these blocks.
         let kept = if self.devices.layout.is_raw() { for_metadata / BLOCK } else { 0 };
-        (self.size / BLOCK).saturating_sub(state.alloc.lock().used() + kept)
+        (self.size() / BLOCK).saturating_sub(state.alloc.lock().used() + kept)
     }
 }
 

@@ -19,6 +19,7 @@ use crate::data_label;
 use crate::defragment::{MOVES_QUEUED_MAX, Scattered};
 use crate::device::{Access, Devices, Layout};
 use crate::durable;
+use crate::growth::{self, Growth};
 use crate::holes::{self, SpareBlocks};
 use crate::kv::{self, KvError, Table};
 use crate::onode::BLOCK;
@@ -140,6 +141,7 @@ pub struct Store {
     spare_changes: Mutex<Option<Box<Changes>>>,
     uuid: Uuid,
     meta: SortedMap<String, String>,
+    growth: Option<Growth>,
     _lock: Option<File>,
 }
 
@@ -220,12 +222,7 @@ impl Store {
             return Ok(superblock.size);
         }
         let devices = open_existing(dir, &superblock, Access::Write)?;
-        // It is longer if the superblock is from a backup.
-        let size = size.max(devices.block.len());
-        devices.block.set_len(size)?;
-        devices.block.sync()?;
-        Superblock { size, ..superblock }.write(dir)?;
-        Ok(size)
+        Ok(growth::enlarge_files(dir, &*devices.block, superblock, size)?)
     }
 
     /// Opens a store with its own threads, which call `on_event`.
@@ -296,6 +293,7 @@ impl Store {
         let mut store = Self::open_devices(devices, options, &dir.display().to_string(), &superblock)?;
         if !raw::is_linked(dir) {
             store.check_upgraded(superblock.upgrade(dir));
+            store.growth = store.reader.shared.options.grows.then(|| Growth::new(dir, superblock));
         }
         crate::cow::warn_if_on(dir);
         store._lock = Some(lock);
@@ -435,13 +433,14 @@ impl Store {
             spare_changes: Mutex::default(),
             uuid: superblock.uuid,
             meta: superblock.meta.clone(),
+            growth: None,
             _lock: None,
         })
     }
 
     /// The maximum size, if the file system has that much space.
     pub fn size(&self) -> u64 {
-        self.reader.shared.size
+        self.reader.shared.size()
     }
 
     pub fn uuid(&self) -> Uuid {
@@ -488,28 +487,46 @@ impl Store {
     pub fn submit_held(&self, token: u64, txn: &Transaction) -> Result<(), SubmitError> {
         let packed = self.reader.shared.pack(txn);
         let shared = &self.reader.shared;
+        if let Some(growth) = &self.growth {
+            growth.make_room(shared, txn);
+        }
         let reclaim =
             |gives_up| self.committer.reclaim(!self.threads.is_empty(), gives_up).map_err(SubmitError::Failed);
         // That may take for ever, and the caller has reads to serve.
         let is_stuck: &dyn Fn() -> bool = &|| shared.waits_for_space();
         if (shared.is_checkpoint_urgent() || shared.is_most_space_quarantined()) && !is_stuck() {
             reclaim(is_stuck)?;
+            self.await_merges(&|| shared.is_merge_urgent())?;
         }
         match self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Full)) {
-            Err(SubmitError::NoSpace { .. }) => {
-                // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
-                let state = shared.read_state();
-                // On a raw device, rows that wait for a checkpoint count with more than they will take.
-                let may_gain =
-                    state.pending_free > 0 || shared.devices.layout.is_raw() && state.layers.checkpoint_bytes() > 0;
-                drop(state);
-                if may_gain {
-                    reclaim(&|| false)?;
-                }
-                self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Least))
-            }
-            other => other,
+            Err(SubmitError::NoSpace { .. }) => (),
+            other => return other,
         }
+        // If there is nothing to reclaim, a checkpoint may have done so since the attempt.
+        let (state, is_raw) = (shared.read_state(), shared.devices.layout.is_raw());
+        // On a raw device, rows that wait for a checkpoint count with more than they will take.
+        let may_gain = state.pending_free > 0 || is_raw && state.layers.checkpoint_bytes() > 0;
+        drop(state);
+        if may_gain {
+            reclaim(&|| false)?;
+        }
+        let used = || shared.read_state().alloc.lock().used();
+        loop {
+            let before = used();
+            let result = self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Least));
+            if !is_raw || !matches!(result, Err(SubmitError::NoSpace { .. })) {
+                return result;
+            }
+            // Removed metadata, as of a PG that a tool has deleted, is free only after a merge.
+            self.await_merges(&|| used() >= before)?;
+            if used() >= before {
+                return result;
+            }
+        }
+    }
+
+    fn await_merges(&self, needed: &dyn Fn() -> bool) -> Result<(), SubmitError> {
+        self.committer.await_merges(!self.threads.is_empty(), needed).map_err(SubmitError::Failed)
     }
 
     /// Stores blocks together that [`Reader::scrub`] has found scattered, and returns whether it did. It does not if they have

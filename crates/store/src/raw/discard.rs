@@ -178,7 +178,7 @@ mod tests {
         assert!(!discards.run(&*disk.block, &free), "100 blocks are not worth it");
     }
 
-    /// Block by block, this takes hours.
+    /// Block by block, this takes minutes.
     #[test]
     fn the_free_space_of_a_large_device_is_found_quickly() {
         let free = SharedAllocator::new(Allocator::new(1 << 33));

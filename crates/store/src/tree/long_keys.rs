@@ -55,7 +55,8 @@ impl Version {
         for slice in self.runs.iter_mut().flat_map(|run| &mut run.slices) {
             let segment = slice.segment.clone();
             let mut whole = |prefix: &Arc<[u8]>, place| {
-                segment.key_at(storage, place).unwrap_or_else(|_| {
+                segment.key_at(storage, place).unwrap_or_else(|error| {
+                    tracing::warn!("a long key of the metadata cannot be read: {error}");
                     self.unreadable.push(prefix.clone());
                     prefix.clone()
                 })

@@ -101,8 +101,12 @@ impl Writer {
 
     /// Whether it is worth cutting the device to this length.
     fn is_worth_cutting_to(&self, end: u64, gain_min: u64) -> bool {
-        let len = self.storage.device().len();
-        len.saturating_sub(end) > (len / 16).max(gain_min)
+        let device = self.storage.device();
+        // The OSD's maps need free blocks, however few that are beside all the metadata.
+        let is_out_of_blocks = device.room_to_grow().is_some_and(|room| room < self.reserve / 4);
+        let usual = gain_min.max(device.len() / 16);
+        let gain_min = if is_out_of_blocks { usual.min(self.reserve / 4) } else { usual };
+        device.len().saturating_sub(end) > gain_min
     }
 
     /// Copies the last blobs into gaps, as long as they fit. Returns whether the commit of `version` frees any.

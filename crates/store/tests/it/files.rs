@@ -294,3 +294,31 @@ fn reads_without_a_thread_return_what_is_on_the_disk_or_nothing() {
     let why = store.read(coll, &object("a"), 45_056, 16_384).unwrap_err().to_string();
     assert!(why.contains("its end is lost"), "{why}");
 }
+
+#[test]
+fn a_store_that_may_grow_takes_more_than_its_first_size() {
+    let dir = Dir::new("grows");
+    let oid = |n: u8| crate::gen_txn::object(n.into());
+    let data = |n: u8| Bytes::from(vec![n + 1; 8 << 20]);
+    let write = |n: u8| Transaction {
+        ops: vec![TxOp::Write { coll: Coll::Meta, oid: oid(n), off: 0, data: data(n), fadvise: 0 }],
+    };
+    let store = Store::open_unthreaded(&dir.0, Options { grows: true, ..Options::default() }).unwrap();
+    store.submit(0, &first_txn()).unwrap();
+    // Without a new superblock, no new block may be used.
+    let obstacle = dir.0.join("superblock.tmp");
+    std::fs::create_dir(&obstacle).unwrap();
+    let commit = |n: &u8| store.submit(0, &write(*n)).is_ok() && store.commit_step().is_ok();
+    let fitted = (0..40).take_while(commit).count() as u8;
+    assert!((25..32).contains(&fitted) && store.size() == 256 << 20, "{fitted}");
+    std::fs::remove_dir(&obstacle).unwrap();
+    assert!((fitted..40).all(|n| commit(&n)));
+    assert_eq!(store.size(), 1 << 30);
+    // As if it were killed.
+    drop(store);
+    let store = Store::open_unthreaded(&dir.0, Options::default()).unwrap();
+    assert!((0..40).all(|n| store.reader().read(Coll::Meta, &oid(n), 0, u64::MAX).unwrap() == Some(data(n))));
+    assert_eq!((store.size(), &*store.meta()["whoami"]), (1 << 30, "3"));
+    store.close().unwrap();
+    assert_eq!(fsck(&dir.0), []);
+}

@@ -468,16 +468,20 @@ fn the_same_holds_with_long_keys() {
     }
 }
 
-/// Rows that are all key take as much again when they are marked as removed. A sixteenth of them is more than is free.
-#[test]
-fn a_disk_that_is_full_of_keys_can_be_emptied_bit_by_bit() {
-    const ROWS: u64 = 100;
-    let key = |n: u64, row: u64| {
-        let mut rng = Rng(n * ROWS + row + 1);
-        (0..32).flat_map(|_| rng.next().to_le_bytes()).collect::<Vec<u8>>().into()
-    };
-    let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
-    let (store, mut omaps) = (open(&disk), 0);
+const ROWS: u64 = 100;
+
+fn key(n: u64, row: u64) -> denc::ByteStr {
+    let mut rng = Rng(n * ROWS + row + 1);
+    (0..32).flat_map(|_| rng.next().to_le_bytes()).collect::<Vec<u8>>().into()
+}
+
+fn remove_keys(n: u64) -> TxOp {
+    TxOp::OmapRm { coll: COLL, oid: object(n), keys: (0..ROWS).map(|row| key(n, row)).collect() }
+}
+
+/// Fills a raw disk with omaps without values, and returns their number.
+fn fill_with_keys(open: &dyn Fn() -> Store) -> u64 {
+    let (store, mut omaps) = (open(), 0);
     store.submit(0, &first_txn()).unwrap();
     while store.statfs().available > 3 * MIB {
         let keys = (0..ROWS).map(|row| (key(omaps, row), Bytes::new())).collect();
@@ -485,15 +489,23 @@ fn a_disk_that_is_full_of_keys_can_be_emptied_bit_by_bit() {
         omaps += 1;
     }
     store.close().unwrap();
-    let store = open(&disk);
+    let store = open();
     store.commit_step().unwrap();
     for n in (100_000..).take_while(|_| store.statfs().available > MIB / 4) {
         run(&store, write(object(n), 64 << 10));
     }
     store.close().unwrap();
+    omaps
+}
+
+/// Rows that are all key take as much again when they are marked as removed. A sixteenth of them is more than is free.
+#[test]
+fn a_disk_that_is_full_of_keys_can_be_emptied_bit_by_bit() {
+    let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
+    let omaps = fill_with_keys(&|| open(&disk));
     let mut store = open(&disk);
     for n in (0..omaps / 4).step_by(4) {
-        run(&store, TxOp::OmapRm { coll: COLL, oid: object(n), keys: (0..ROWS).map(|row| key(n, row)).collect() });
+        run(&store, remove_keys(n));
         if n % 80 == 0 {
             store.close().unwrap();
             store = open(&disk);
@@ -504,4 +516,51 @@ fn a_disk_that_is_full_of_keys_can_be_emptied_bit_by_bit() {
     assert!(store.statfs().available > SIZE / 32, "{:?}", store.statfs());
     store.close().unwrap();
     check(&disk);
+}
+
+#[test]
+fn keys_can_be_removed_from_a_full_disk_without_a_pause() {
+    let full = SimDisk::raw(SIZE, 8 * MIB, &[]);
+    let omaps = fill_with_keys(&|| open(&full));
+    // A merge gets to the last ones last.
+    for removed in [0..omaps / 4, omaps - omaps / 4..omaps] {
+        let disk = full.crash(CrashLoss::None, &mut |_| 0);
+        let store = open(&disk);
+        removed.for_each(|n| run(&store, remove_keys(n)));
+        let disk = disk.crash(CrashLoss::All, &mut |_| 0);
+        write_for_osd(&open(&disk), 200_000).unwrap();
+        check(&disk);
+    }
+}
+
+/// As after `store remove-pg`. The OSD writes its maps before the store has been idle.
+#[test]
+fn a_few_omaps_that_are_removed_make_room_for_maps() {
+    let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
+    let omaps = fill_with_keys(&|| open(&disk));
+    let refused = fill_with_maps(&disk);
+    let store = open(&disk);
+    (0..omaps / 40).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
+    store.close().unwrap();
+    let store = open(&disk);
+    (refused..refused + 100).for_each(|n| write_for_osd(&store, n).unwrap());
+    store.close().unwrap();
+    check(&disk);
+}
+
+#[test]
+fn a_store_with_threads_waits_for_its_merges_too() {
+    let lab = crate::raw::Lab::new("full-of-keys");
+    let devices = store::DevicePaths { block: lab.device("block", SIZE), wal: None, db: None };
+    let dir = lab.mkfs("osd.0", &devices).unwrap();
+    let omaps = fill_with_keys(&|| Store::open_unthreaded(&dir, Options::default()).unwrap());
+    let store = Store::open(&dir, Options::default(), |_| ()).unwrap();
+    for n in omaps - omaps / 4..omaps {
+        store.submit(0, &Transaction { ops: vec![remove_keys(n)] }).unwrap();
+    }
+    let mut maps = object(200_000);
+    maps.hobj.pool = -1;
+    store.submit(0, &Transaction { ops: vec![write(maps, 16 << 20)] }).unwrap();
+    store.close().unwrap();
+    assert_eq!(store::fsck(&dir), []);
 }

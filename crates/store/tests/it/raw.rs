@@ -16,10 +16,10 @@ use crate::gen_txn::{Place, Rng, apply_both, contents, findings, first_txn, obje
 const MIB: u64 = 1 << 20;
 
 /// A folder with some devices, which goes away with the test.
-struct Lab(PathBuf);
+pub struct Lab(PathBuf);
 
 impl Lab {
-    fn new(name: &str) -> Self {
+    pub fn new(name: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("spirula-raw-{}-{name}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         Self(dir)
@@ -29,12 +29,12 @@ impl Lab {
         self.0.join(name)
     }
 
-    fn device(&self, name: &str, size: u64) -> PathBuf {
+    pub fn device(&self, name: &str, size: u64) -> PathBuf {
         File::options().create(true).truncate(false).write(true).open(self.path(name)).unwrap().set_len(size).unwrap();
         self.path(name)
     }
 
-    fn mkfs(&self, osd: &str, devices: &DevicePaths) -> Result<PathBuf, String> {
+    pub fn mkfs(&self, osd: &str, devices: &DevicePaths) -> Result<PathBuf, String> {
         let meta: SortedMap<_, _> = [("daemon".to_owned(), osd.to_owned()), ("fsid".to_owned(), "f".to_owned())].into();
         let uuid = Uuid::from_random([osd.len() as u8; 16]);
         let made = Store::mkfs_on(devices, &self.path(osd), uuid, meta, true);
