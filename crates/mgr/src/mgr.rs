@@ -602,6 +602,9 @@ impl Mgr {
         }
         self.follow(now, map);
         self.services.prune(now, self.config.secs("mgr_service_beacon_grace"));
+        // Gateways and mirror daemons have a new name at each start.
+        let is_connected = |daemon: &String| self.sessions.values().any(|s| s.daemon.as_ref() == Some(daemon));
+        self.daemon_configs.retain(|daemon, _| daemon.starts_with("osd.") || is_connected(daemon));
         Arc::make_mut(&mut self.stats).sample(now);
         self.recoveries.tick(now, &self.stats);
         self.digest(now, map, thresholds)

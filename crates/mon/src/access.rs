@@ -158,6 +158,9 @@ impl Mon {
         if self.log.is_leading() {
             return self.pending.log.push(line);
         }
+        if self.forwards.has_many_of_own() {
+            return cx.log(node::Level::Warn, line.msg);
+        }
         self.sign(cx.now, 0, &mut line);
         let msg = MLog { fsid: self.setup.fsid, entries: vec![line], ..MLog::default() };
         let client = self.as_client();

@@ -35,6 +35,7 @@ use crate::peers::Links;
 use crate::pending::{Pending, Waiter};
 use crate::refused_logins::RefusedLogins;
 use crate::replication::{RAFT_TICK, raft};
+use crate::send_maps::MapStream;
 use crate::session::Sessions;
 use crate::snapshot::DecodedMetadata;
 use crate::state::{State, meta};
@@ -123,6 +124,7 @@ pub struct Mon {
     pub(crate) proxies: Proxies,
     pub(crate) links: Links,
     pub(crate) map_fetch: Option<MapFetch>,
+    pub(crate) map_streams: VecDeque<MapStream>,
     /// At the leader: monitors that get the log and do not vote yet, by name and address.
     pub(crate) learners: SortedMap<MemberId, (String, EntityAddr)>,
     pub(crate) membership: Membership,
@@ -194,6 +196,7 @@ impl Mon {
             proxies: Proxies::default(),
             links: Links::default(),
             map_fetch: None,
+            map_streams: VecDeque::new(),
             learners: SortedMap::new(),
             membership: Membership::default(),
             clocks: Clocks::default(),
@@ -425,11 +428,8 @@ impl Node for Mon {
             Input::Load(load) => self.mgr.set_utc_offset(load.utc_offset),
             Input::Shutdown => cx.out.push(Output::Exit { code: 0 }),
             Input::StoreFailed { why } => self.die(cx, &format!("the monitor's store failed: {why}")),
-            Input::Message { .. }
-            | Input::Denied { .. }
-            | Input::RemoteReset { .. }
-            | Input::ReadDone { .. }
-            | Input::Continue => {}
+            Input::Continue => self.continue_map_streams(cx),
+            Input::Message { .. } | Input::Denied { .. } | Input::RemoteReset { .. } | Input::ReadDone { .. } => {}
         }
         self.maintain(cx);
         // Replies to requests of this monitor itself, such as granted ids, may allow it to do more.
@@ -438,6 +438,10 @@ impl Node for Mon {
             self.maintain(cx);
         }
         self.check();
+    }
+
+    fn runnable(&self) -> bool {
+        !self.map_streams.is_empty()
     }
 
     fn logging(&self) -> Logging {

@@ -19,7 +19,7 @@ use node::{ConnId, Now, Output};
 use quorum::{Index, MemberId};
 use types::dump::Dump;
 use types::options::Config;
-use types::{EntityName, OsdId};
+use types::{EntityName, OsdId, errno};
 
 use crate::commands::loggable;
 use crate::core::{Cx, Mon};
@@ -28,6 +28,10 @@ use crate::peers::{Client, LeaderReply, LeaderRequest, PeerMsg};
 
 /// A request without a reply is sent again after this time.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
+/// A command from the admin socket fails if it is this old and there is no leader. It is not noticed if its sender gives up.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// With so many requests of its own waiting for a leader, a monitor adds no more lines to the cluster log.
+const OWN_REQUESTS_MAX: usize = 100;
 
 /// Where a request came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,6 +159,22 @@ impl Forwards {
         self.failures.retain(|(c, _), _| *c != conn);
     }
 
+    pub fn has_many_of_own(&self) -> bool {
+        self.requests.values().filter(|r| r.origin == Origin::Monitor).count() >= OWN_REQUESTS_MAX
+    }
+
+    /// Fails the commands from the admin socket that have waited too long.
+    fn expire_admin_requests(&mut self, cx: &mut Cx) {
+        self.requests.retain(|_, request| match request.origin {
+            Origin::Admin(id) if cx.now.mono >= request.since.mono + ADMIN_TIMEOUT => {
+                let why = "the monitors have no quorum, so it is unknown whether the command was carried out";
+                cx.out.push(Output::AdminReply { id, body: errno::admin_answer(errno::ETIMEDOUT, why) });
+                false
+            }
+            _ => true,
+        });
+    }
+
     /// Whether this monitor itself is waiting for the reply to such a request.
     pub fn is_waiting_for(&self, request: &LeaderRequest) -> bool {
         self.requests.values().any(|r| r.origin == Origin::Monitor && r.request == *request)
@@ -258,6 +278,9 @@ impl Mon {
         let is_late = |r: &OpenRequest| r.sent.is_none_or(|(_, at)| now.saturating_sub(at) >= RESEND_AFTER);
         if self.log.is_leading() {
             return;
+        }
+        if self.log.leader().is_none() {
+            self.forwards.expire_admin_requests(cx);
         }
         let late: Vec<u64> = self.forwards.requests.iter().filter(|(_, r)| is_late(r)).map(|(rid, _)| *rid).collect();
         late.into_iter().for_each(|rid| self.route(cx, rid));

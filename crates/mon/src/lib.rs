@@ -48,6 +48,7 @@ mod quorum_record;
 pub mod rebuild;
 mod refused_logins;
 mod replication;
+mod send_maps;
 mod session;
 mod snapshot;
 mod state;

@@ -127,6 +127,11 @@ impl Mon {
         if self.state.get(Space::Meta, meta::MEMBERS).is_none() {
             return self.pending.put_value(Space::Meta, meta::MEMBERS, &names);
         }
+        if !self.learners.is_empty() {
+            // It was removed while it caught up.
+            let map = self.pending_monmap();
+            self.drop_learners(|_, name| !map.mons.contains_key(name));
+        }
         // A learner that has all entries replaces the lost store of its name.
         let ready = |id: MemberId| self.log.is_caught_up(id) && !self.log.members().contains(id);
         let next = self.learners.iter().find(|(id, (name, _))| ready(**id) && names.get(name) != Some(id));
@@ -178,14 +183,18 @@ impl Mon {
             cx.log(Level::Info, format!("mon.{name} at {addr} is catching up"));
         }
         // If several stores of this name have asked, only the last one can be alive.
-        let rivals: Vec<_> = self.learners.iter().filter(|(id, (n, _))| *n == name && **id != from).collect();
-        for id in rivals.into_iter().map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.learners.remove(&id);
-            self.log.remove_learner(id);
-        }
+        self.drop_learners(|id, other| other == name && id != from);
         self.learners.insert(from, (name, addr));
         self.log.add_learner(from);
         self.drive(cx);
+    }
+
+    fn drop_learners(&mut self, is_dropped: impl Fn(MemberId, &str) -> bool) {
+        let dropped = self.learners.iter().filter(|(id, (name, _))| is_dropped(**id, name));
+        for id in dropped.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.learners.remove(&id);
+            self.log.remove_learner(id);
+        }
     }
 
     fn check_join(&self, from: MemberId, name: &str, addr: EntityAddr) -> Result<(), (String, bool)> {
@@ -352,27 +361,32 @@ mod tests {
     use crate::peers::Envelope;
 
     /// Handles an input and performs its writes.
-    fn input(mon: &mut Mon, store: &mut MemStore, input: Input) {
+    fn input(mon: &mut Mon, store: &mut MemStore, input: Input) -> Vec<Output> {
         let mut out = Vec::new();
         mon.handle(Now { mono: Duration::from_secs(1), wall: types::UTime::ZERO }, store, input, &mut out);
-        for output in out {
+        for output in &out {
             if let Output::Submit { txn, .. } = output {
-                store.apply(&txn).expect("the model store accepts what the monitor writes");
+                store.apply(txn).expect("the model store accepts what the monitor writes");
             }
         }
+        out
     }
 
-    /// A new monitor that gets a snapshot from the leader of an existing cluster, up to entry 500. Its store, and the id that
-    /// it had before.
-    fn after_snapshot(data: Bytes) -> (Mon, MemStore, Option<MemberId>) {
-        let addr = |port| EntityAddr::parse(&format!("v2:127.0.0.1:{port}"), AddrType::Msgr2).expect("an address");
-        let mons = vec![("a".to_owned(), addr(3300)), ("b".to_owned(), addr(3301))];
+    fn addr(port: u16) -> EntityAddr {
+        EntityAddr::parse(&format!("v2:127.0.0.1:{port}"), AddrType::Msgr2).expect("an address")
+    }
+
+    /// A new monitor with the addresses of `mon_host`.
+    fn new_monitor(ports: &[u16]) -> (Mon, MemStore) {
+        let mons = ports.iter().map(|port| (String::new(), addr(*port))).collect();
         let mut mon = Mon::new(crate::Setup { name: "b".to_owned(), mons, ..crate::Setup::default() });
         let mut store = MemStore::default();
         input(&mut mon, &mut store, Input::Start);
-        let id = State::load(&store).expect("a state").member;
-        assert!(id.is_some_and(|id| id >= FIRST_RANDOM_ID), "{id:?}");
+        (mon, store)
+    }
 
+    /// A message from the leader of an existing cluster, at port 3300.
+    fn from_leader(mon: &mut Mon, store: &mut MemStore, from: MemberId, body: Body) -> Vec<Output> {
         let (conn, via) = (ConnId(1), Endpoint::Public);
         let (name, addrs) = (EntityName::mon(0), EntityAddrVec::from(addr(3300)));
         let peer = Peer {
@@ -383,14 +397,34 @@ mod tests {
             entity: "mon.a".to_owned(),
             caps: "allow *".to_owned(),
         };
-        input(&mut mon, &mut store, Input::Connected { conn, via, peer, incoming: true });
-        let meta = SnapshotMeta { index: 500, term: 1, members: [0].into_iter().collect() };
-        let message = Message { from: 0, term: 1, body: Body::Snapshot { round: 1, meta, data } };
-        let envelope =
-            Envelope { fsid: mon.setup.fsid, from: 0, at: addr(3300), takes_parts: true, body: PeerMsg::Raft(message) };
+        input(mon, store, Input::Connected { conn, via, peer, incoming: true });
+        let body = PeerMsg::Raft(Message { from, term: 1, body });
+        let envelope = Envelope { fsid: mon.setup.fsid, from, at: addr(3300), takes_parts: true, body };
         let msg = MMonPeer { payload: denc::to_bytes(&envelope, features::ALL) }.into();
-        input(&mut mon, &mut store, Input::Message { conn, via, msg });
+        input(mon, store, Input::Message { conn, via, msg })
+    }
+
+    /// A new monitor that gets a snapshot up to entry 500. Its store, and the id that it had before.
+    fn after_snapshot(data: Bytes) -> (Mon, MemStore, Option<MemberId>) {
+        let (mut mon, mut store) = new_monitor(&[3300, 3301]);
+        let id = State::load(&store).expect("a state").member;
+        assert!(id.is_some_and(|id| id >= FIRST_RANDOM_ID), "{id:?}");
+        let meta = SnapshotMeta { index: 500, term: 1, members: [0].into_iter().collect() };
+        from_leader(&mut mon, &mut store, 0, Body::Snapshot { round: 1, meta, data });
         (mon, store, id)
+    }
+
+    /// As after the first founder was removed.
+    #[test]
+    fn a_new_monitor_answers_a_leader_whose_id_is_not_its_place_in_the_setup() {
+        let (mut mon, mut store) = new_monitor(&[3300, 3301, 3302]);
+        mon.links = crate::peers::Links::default();
+        let append = Body::Append { round: 1, prev_index: 50, prev_term: 1, commit: 50, entries: Vec::new() };
+        let dialled = from_leader(&mut mon, &mut store, 1, append).into_iter().filter_map(|output| match output {
+            Output::Send { to: node::Dest::Peer { addrs, .. }, .. } => Some(addrs),
+            _ => None,
+        });
+        assert_eq!(dialled.collect::<Vec<_>>(), [addr(3300).into()]);
     }
 
     #[test]

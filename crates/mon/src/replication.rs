@@ -31,6 +31,8 @@ const ELECTION_DELAY_PER_RANK: u32 = 4;
 const TICKS_MAX: u32 = 40;
 /// The number of applied entries that the log keeps, for monitors that are a little behind.
 const KEEP_ENTRIES: Index = 200;
+/// The same while one catches up. Otherwise its snapshot could be too old each time when it has fetched the maps for it.
+const KEEP_ENTRIES_MAX: Index = 10_000;
 const COMPACT_STEP: Index = 100;
 
 /// The log of a monitor, with what its store had.
@@ -43,10 +45,11 @@ pub fn raft(me: MemberId, rank: u32, restored: Restored, applied: Index) -> Raft
 }
 
 impl Mon {
-    /// Deletes applied entries except for the last [`KEEP_ENTRIES`]. Returns how many.
+    /// Deletes applied entries that other monitors are unlikely to need. Returns how many.
     pub(crate) fn compact_log(&mut self) -> Index {
         let first = self.log.first_index();
-        self.log.compact(self.state.applied.saturating_sub(KEEP_ENTRIES));
+        let [least, most] = [KEEP_ENTRIES_MAX, KEEP_ENTRIES].map(|kept| self.state.applied.saturating_sub(kept));
+        self.log.compact(self.log.last_unneeded().clamp(least, most));
         self.log.first_index() - first
     }
 
@@ -107,12 +110,19 @@ impl Mon {
             }
             // Now everything that was delivered is applied, as a snapshot requires.
             let Some(to) = behind.pop() else { break };
-            self.send_snapshot(cx, to, !self.takes_parts(to));
+            // It is expensive to make, and a monitor may be down for weeks. The log asks again.
+            if self.is_linked(to) {
+                self.send_snapshot(cx, to, !self.takes_parts(to));
+            }
         }
     }
 
+    fn name_of(&self, id: MemberId) -> String {
+        self.mon_place(id).map_or_else(|| id.to_string(), |place| place.name)
+    }
+
     fn stop_diverged(&mut self, cx: &mut Cx, leader: MemberId, index: Index) {
-        let name = self.mon_place(leader).map_or_else(|| leader.to_string(), |place| place.name);
+        let name = self.name_of(leader);
         let text = format!(
             "the leader, mon.{name}, has another change number {index} than this monitor has committed: a monitor was \
              restored from an older copy, or rebuilt. Keep this store until all OSDs run with the other monitors; then move \
@@ -122,7 +132,7 @@ impl Mon {
     }
 
     fn report_lost_entries(&mut self, by: MemberId, lost: Index) {
-        let name = self.mon_place(by).map_or_else(|| by.to_string(), |place| place.name);
+        let name = self.name_of(by);
         let text = format!(
             "the store of mon.{name} lacks {lost} changes that it had: its disk has lost writes, or is an older copy"
         );
@@ -131,6 +141,8 @@ impl Mon {
 
     /// Sends the state to a monitor that is far behind. Unless it is `with_maps`, the receiver fetches those that it lacks.
     pub(crate) fn send_snapshot(&mut self, cx: &mut Cx, to: MemberId, with_maps: bool) {
+        let name = self.name_of(to);
+        cx.log(Level::Info, format!("mon.{name} is far behind, and gets a snapshot"));
         match self.state.snapshot(cx.store, with_maps) {
             Ok(data) => self.log.send_snapshot(to, data),
             Err(e) => {
@@ -182,7 +194,7 @@ impl Mon {
     }
 
     fn apply(&mut self, cx: &mut Cx, entry: &quorum::Entry) {
-        let before = self.state.osdmap.clone();
+        let (before, first_map) = (self.state.osdmap.clone(), self.state.first_map);
         let mut txn = Transaction::new();
         let effects = self.state.apply(entry, &mut txn);
         self.submit(cx, txn);
@@ -208,6 +220,9 @@ impl Mon {
         }
         let moved = before.crush_version != self.state.osdmap.crush_version;
         self.notify_subscribers(cx, &effects, moved);
+        if self.state.first_map > first_map && !effects.osdmap {
+            self.notify_trimmed(cx);
+        }
         if self.in_flight.as_ref().is_some_and(|f| f.index == entry.index) {
             let proposal = self.in_flight.take().expect("it was there");
             self.counts.commits += 1;

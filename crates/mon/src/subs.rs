@@ -6,7 +6,7 @@ use std::time::Duration;
 use auth::Protection;
 use bytes::Bytes;
 use denc::Encoder;
-use messages::{ClogEntry, ClogLevel, MConfig, MLog, MMgrMap, MMonMap, MMonSubscribe, MOSDMap, MServiceMap};
+use messages::{ClogEntry, ClogLevel, MConfig, MLog, MMgrMap, MMonMap, MMonSubscribe, MServiceMap};
 use messages::{MOSDPGCreate2, Paxos};
 use node::{ConnId, Level};
 use sorted::SortedMap;
@@ -20,9 +20,6 @@ use crate::state::meta;
 
 /// For each OSD, the PGs that it has to create: their epochs and times.
 type Creates = BTreeMap<i64, Vec<(PgId, (Epoch, UTime))>>;
-
-/// Epochs per `MOSDMap` (Ceph: `osd_map_message_max`).
-const MAPS_MAX: Epoch = 40;
 
 /// How long after it has fetched an OSD map a client is told that an OSD is down.
 const RECENT: Duration = Duration::from_secs(30);
@@ -101,87 +98,6 @@ impl Mon {
             session.osd_epoch = newest;
             session.osd_map_fetched_at = Some(cx.now.mono);
         }
-    }
-
-    pub(crate) fn map_message(&self) -> MOSDMap {
-        MOSDMap {
-            fsid: self.setup.fsid,
-            oldest_map: self.state.first_map,
-            newest_map: self.state.osdmap.epoch,
-            ..MOSDMap::default()
-        }
-    }
-
-    fn send_latest_map(&self, cx: &mut Cx, conn: ConnId) {
-        let epoch = self.state.osdmap.epoch;
-        let mut m = self.map_message();
-        if let Some(full) = self.full(cx, epoch) {
-            m.maps.insert(epoch, full);
-            cx.send(conn, m);
-        }
-    }
-
-    /// Sends all epochs from `first` on, as increments if possible.
-    pub(crate) fn send_maps(&self, cx: &mut Cx, conn: ConnId, first: Epoch) {
-        let newest = self.state.osdmap.epoch;
-        let mut next = first.max(self.state.first_map);
-        // An OSD needs each epoch, and asks another monitor for one that is left out.
-        let may_skip = self.sessions.get(conn).is_some_and(|session| !session.peer.name.is_osd());
-        if next == self.state.first_map && next < newest {
-            // A full map needs its own message: if there are increments, too, the kernel client applies them first.
-            let mut m = self.maps_between(cx, next, next);
-            if m.maps.is_empty() && may_skip {
-                self.skip_unreadable(cx, next, &mut m);
-                next = m.last().unwrap_or(next);
-            } else if m.maps.is_empty() {
-                // It cannot be read, and there is nothing to make it from. To the peer, it has been deleted.
-                next += 1;
-                m.oldest_map = next;
-                m.maps.extend(self.full(cx, next).map(|full| (next, full)));
-            }
-            cx.send(conn, m);
-            next += 1;
-        }
-        while next <= newest {
-            let mut m = self.maps_between(cx, next, newest.min(next + MAPS_MAX - 1));
-            if m.last().is_none() && may_skip {
-                self.skip_unreadable(cx, next, &mut m);
-            }
-            next = m.last().unwrap_or(next) + 1;
-            if m.last().is_some() {
-                cx.send(conn, m);
-            }
-        }
-    }
-
-    /// Adds the first full map after an epoch that cannot be read. To the peer, those before it have been deleted.
-    fn skip_unreadable(&self, cx: &mut Cx, epoch: Epoch, m: &mut MOSDMap) {
-        if let Some((next, full)) = (epoch + 1..=self.state.osdmap.epoch).find_map(|e| Some((e, self.full(cx, e)?))) {
-            m.oldest_map = next;
-            m.maps.insert(next, full);
-        }
-    }
-
-    /// Whether a map may be added to a message. Receivers have limits: 16 MiB in the kernel.
-    pub(crate) fn fits_into(&self, m: &MOSDMap, map: &Bytes) -> bool {
-        m.last().is_none() || m.bytes() + map.len() as u64 <= self.config.u64("osd_map_message_max_bytes")
-    }
-
-    /// These epochs, as far as they fit and can be read.
-    fn maps_between(&self, cx: &mut Cx, first: Epoch, last: Epoch) -> MOSDMap {
-        let mut m = self.map_message();
-        for epoch in first..=last {
-            // The oldest epoch has no predecessor that an increment could be applied to.
-            let inc = if epoch > self.state.first_map { self.inc(cx, epoch) } else { None };
-            let is_full = inc.is_none();
-            let Some(map) = inc.or_else(|| self.full(cx, epoch)) else { break };
-            if !self.fits_into(&m, &map) {
-                break;
-            }
-            let maps = if is_full { &mut m.maps } else { &mut m.incremental_maps };
-            maps.insert(epoch, map);
-        }
-        m
     }
 
     pub(crate) fn full(&self, cx: &mut Cx, epoch: Epoch) -> Option<Bytes> {

@@ -17,13 +17,17 @@ enum Verdict {
     Simplify(Vec<(OsdId, OsdId)>),
 }
 
+/// The results of [`weights_below`].
+type WeightsByRule = SortedMap<u32, SortedMap<OsdId, u32>>;
+
 impl OsdMap {
     /// Removes invalid and useless upmaps from `inc` and its result. `self` is the map with `inc` applied (Ceph:
     /// `OSDMap::clean_pg_upmaps`).
     pub fn clean_pg_upmaps(&self, inc: &mut Incremental) {
         let all: SortedSet<PgId> = self.pg_upmap.keys().chain(self.pg_upmap_items.keys()).copied().collect();
+        let mut weights = WeightsByRule::new();
         for pg in all {
-            match self.judge_upmap(pg) {
+            match self.judge_upmap(pg, &mut weights) {
                 Verdict::Keep => {}
                 Verdict::Simplify(pairs) => _ = inc.new_pg_upmap_items.insert(pg, pairs),
                 Verdict::Cancel => {
@@ -40,13 +44,13 @@ impl OsdMap {
         }
     }
 
-    fn judge_upmap(&self, pg: PgId) -> Verdict {
+    fn judge_upmap(&self, pg: PgId, weights: &mut WeightsByRule) -> Verdict {
         let Some(pool) = self.pool(pg.pool) else { return Verdict::Cancel };
         if pg.seed >= pool.pg_num_pending || pool.pending_merge(pg).is_some() {
             return Verdict::Cancel;
         }
         let (raw, up) = self.pg_to_raw_upmap(pg);
-        if !self.upmap_is_valid(pool, &up) {
+        if !self.upmap_is_valid(pool, &up, weights) {
             return Verdict::Cancel;
         }
         // An upmap that lists all OSDs only fits one pool size, which may have changed.
@@ -65,12 +69,12 @@ impl OsdMap {
     }
 
     /// Whether the OSDs are in different failure domains, below the rule's roots, in, and have a weight.
-    fn upmap_is_valid(&self, pool: &PgPool, up: &[OsdId]) -> bool {
+    fn upmap_is_valid(&self, pool: &PgPool, up: &[OsdId], weights: &mut WeightsByRule) -> bool {
         let rule = u32::from(pool.crush_rule);
         if !keeps_apart(&self.crush, rule, pool.size.into(), up) {
             return false;
         }
-        let below = weights_below(&self.crush, rule);
+        let below = weights.entry(rule).or_insert_with(|| weights_below(&self.crush, rule));
         up.iter().all(|osd| self.weight(*osd) > 0 && below.get(osd).is_some_and(|weight| *weight > 0))
     }
 }

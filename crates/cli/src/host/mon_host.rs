@@ -81,11 +81,14 @@ fn question() -> Value {
     json!({"prefix": "config generate-minimal-conf"})
 }
 
-/// What the monitors say of themselves. A host without a monitor keeps its session for the next time: by then, all addresses in
+/// What the monitors say of themselves. A host without a working monitor keeps its session for the next time: by then, all addresses in
 /// `ceph.conf` may be old ones, but a client that is connected learns the new ones.
 fn ask(dir: &ClusterDir, session: &mut Option<Cluster>) -> Result<String> {
-    if dir.daemons()?.iter().any(|daemon| matches!(daemon, Daemon::Mon(_))) {
-        return launch::ask_local_mon(dir, &question());
+    // It may be dead, or have been removed.
+    if dir.daemons()?.iter().any(|daemon| matches!(daemon, Daemon::Mon(_)))
+        && let Ok(answer) = launch::ask_local_mon(dir, &question())
+    {
+        return Ok(answer);
     }
     if let Some(Ok(answer)) = session.as_mut().map(|cluster| cluster.ask(&question())) {
         return Ok(answer);

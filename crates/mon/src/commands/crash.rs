@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use sorted::SortedMap;
@@ -85,22 +86,39 @@ fn without_place(message: &str) -> String {
 
 /// All reports, sorted by id and therefore by time.
 fn all(mon: &Mon) -> Vec<Report> {
-    let keys = mon.state.space_from(Space::ConfigKey, PREFIX).take_while(|(key, _)| key.starts_with(PREFIX));
-    keys.filter_map(|(_, json)| Report::parse(json).ok()).collect()
+    records(mon).filter_map(|json| Report::parse(json).ok()).collect()
+}
+
+fn records(mon: &Mon) -> impl Iterator<Item = &Bytes> {
+    mon.state.space_from(Space::ConfigKey, PREFIX).take_while(|(key, _)| key.starts_with(PREFIX)).map(|(_, json)| json)
 }
 
 fn before(now: UTime, secs: u64) -> UTime {
     UTime::from_duration(now.to_duration().saturating_sub(Duration::from_secs(secs)))
 }
 
-/// Recent reports that were not archived.
-pub fn recent(mon: &Mon, now: UTime) -> Vec<Report> {
-    let mut all = all(mon);
-    if !all.is_empty() {
+/// The reports that were not archived. Health checks ask every second, and a daemon that keeps crashing leaves thousands.
+#[derive(Debug, Default)]
+pub struct NewReports {
+    /// What they were parsed from.
+    records: Vec<Bytes>,
+    reports: Vec<Report>,
+}
+
+impl NewReports {
+    pub fn recent(&mut self, mon: &Mon, now: UTime) -> Vec<&Report> {
+        // The same memory, which we have kept, has the same contents.
+        let place = |record: &Bytes| (record.as_ptr(), record.len());
+        if !self.records.iter().map(place).eq(records(mon).map(place)) {
+            self.records = records(mon).cloned().collect();
+            self.reports = all(mon).into_iter().filter(Report::is_new).collect();
+        }
+        if self.reports.is_empty() {
+            return Vec::new();
+        }
         let after = before(now, mon.module_secs("mgr/crash/warn_recent_interval", 14 * DAY));
-        all.retain(|r| r.is_new() && r.stamp > after);
+        self.reports.iter().filter(|report| report.stamp > after).collect()
     }
-    all
 }
 
 /// Formats JSON as Ceph's module does, with an indent of four.

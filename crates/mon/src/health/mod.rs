@@ -150,6 +150,7 @@ pub struct HealthWatch {
     pub open_files: OpenFiles,
     /// What the check of all capabilities has found.
     caps: RefCell<bad_caps::Known>,
+    crashes: RefCell<crate::commands::crash::NewReports>,
     /// What the cluster log says, with the changes that are not committed yet. `None` at a new leader, which reads it from
     /// the replicated state.
     logged: Option<Logged>,

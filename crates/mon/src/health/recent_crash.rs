@@ -12,7 +12,8 @@ use crate::core::Mon;
 const NAMED_MAX: usize = 30;
 
 pub fn check(mon: &Mon, now: Now, checks: &mut Checks) {
-    let recent = crash::recent(mon, now.wall);
+    let mut reports = mon.health.crashes.borrow_mut();
+    let recent = reports.recent(mon, now.wall);
     if recent.is_empty() {
         return;
     }
@@ -22,7 +23,7 @@ pub fn check(mon: &Mon, now: Now, checks: &mut Checks) {
         let (who, host) = (field("entity_name", "unidentified daemon"), field("utsname_hostname", "(unknown)"));
         format!("{who} crashed on host {host} at {}", field("timestamp", "unknown time"))
     };
-    let mut lines: Vec<String> = recent.iter().take(NAMED_MAX).map(line).collect();
+    let mut lines: Vec<String> = recent.into_iter().take(NAMED_MAX).map(line).collect();
     if n > NAMED_MAX {
         lines.push(format!("and {} more", n - NAMED_MAX));
     }

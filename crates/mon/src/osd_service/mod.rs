@@ -221,5 +221,6 @@ impl Mon {
         self.check_creating();
         self.prune_purged_snaps();
         self.trim_maps();
+        self.pending.changes.extend(self.state.old_purge_records());
     }
 }

@@ -7,7 +7,7 @@
 //! | key | value |
 //! |---|---|
 //! | `purged_snap_POOL_LAST` | first, one past the last (u64 each), and the epoch (u32) |
-//! | `purged_epoch_EPOCH` | pool → intervals |
+//! | `purged_epoch_EPOCH` | pool → intervals; unlike in Ceph, only as long as the map of that epoch is kept |
 //!
 //! (Ceph: `OSDMonitor::try_prune_purged_snaps`, `insert_purged_snap_update`)
 
@@ -25,6 +25,8 @@ type Range = (SnapId, SnapId, Epoch);
 
 /// The approximate maximum size of a reply to `MMonGetPurgedSnaps`.
 const REPLY_SIZE: usize = 1 << 20;
+/// How many records of old epochs are deleted with one proposal. Earlier versions kept them all.
+const FORGOTTEN_TOGETHER: usize = 100;
 
 fn pool_prefix(pool: PoolId) -> String {
     format!("purged_snap_{pool}_")
@@ -46,6 +48,13 @@ impl State {
             return None;
         }
         from_range(value)
+    }
+
+    /// Deletes the records of epochs whose maps are gone.
+    pub(super) fn old_purge_records(&self) -> impl Iterator<Item = Change> {
+        let (space, first) = (Space::OsdSnap, epoch_key(self.first_map));
+        let old = self.space(space).take_while(move |(key, _)| **key < first).take(FORGOTTEN_TOGETHER);
+        old.map(move |(key, _)| Change::Rm { space, key: key.clone() })
     }
 
     fn is_purged(&self, pool: PoolId, snap: SnapId) -> bool {
@@ -230,6 +239,19 @@ mod tests {
         let changes = purge_changes(&state, 11, &none, &SortedMap::new(), &SortedSet::from([1]));
         apply(&mut state, changes);
         assert_eq!(ranges(&state), []);
+    }
+
+    #[test]
+    fn the_records_of_an_epoch_are_removed_after_its_map() {
+        let mut state = State::default();
+        (1..=250).for_each(|epoch| purge(&mut state, epoch, epoch.into(), 1));
+        state.first_map = 150;
+        for left in [150, 101, 101] {
+            let changes = state.old_purge_records().collect();
+            apply(&mut state, changes);
+            assert_eq!(state.space(Space::OsdSnap).count() - 1, left);
+        }
+        assert!(state.is_purged(1, 1));
     }
 
     #[test]

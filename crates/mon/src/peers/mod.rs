@@ -199,7 +199,11 @@ impl Mon {
     /// The rank and address of a member, even if the state does not have it yet or any more.
     fn address(&self, id: MemberId) -> Option<(i64, EntityAddr)> {
         let known = self.mon_place(id).map(|p| (p.rank, p.addr));
-        known.or_else(|| self.links.senders.get(&id).map(|addr| (-1, *addr)))
+        let heard = self.links.senders.get(&id).map(|addr| (-1, *addr));
+        // Only the leader's state is current. Another one's may be from before a monitor moved, and the setup of one that joins
+        // has the others in any order, not by their ids.
+        let is_outdated = heard.zip(known).is_some_and(|(heard, known)| heard.1 != known.1) && !self.log.is_leading();
+        if is_outdated { heard } else { known.or(heard) }
     }
 
     pub(crate) fn send_peer(&mut self, cx: &mut Cx, to: MemberId, body: PeerMsg, after: Option<Token>) {
@@ -244,6 +248,11 @@ impl Mon {
         let at = self.setup.listening.public;
         let envelope = Envelope { fsid: self.setup.fsid, from: self.log.me(), at, takes_parts: true, body };
         denc::to_bytes(&envelope, types::features::ALL)
+    }
+
+    /// Whether there is a connection to a member.
+    pub(crate) fn is_linked(&self, id: MemberId) -> bool {
+        self.address(id).is_some_and(|(_, addr)| matches!(self.links.to.get(&addr), Some(Link::Up { .. })))
     }
 
     /// Whether a member accepts messages in parts, and fetches OSD maps itself.

@@ -28,6 +28,7 @@ pub struct Cluster {
     pub warnings: Vec<String>,
     /// Connections that the monitor has closed.
     pub closed: Vec<ConnId>,
+    pub admin_replies: Vec<String>,
     pub exited: Option<i32>,
     /// Every transaction, in order.
     pub txns: Vec<os::Transaction>,
@@ -103,6 +104,7 @@ impl Cluster {
             monitor_keys: vec![],
             warnings: vec![],
             closed: vec![],
+            admin_replies: vec![],
             exited: None,
             txns: vec![],
             next_conn: 1,
@@ -130,7 +132,7 @@ impl Cluster {
     /// Several inputs before anything of the first is durable.
     pub fn input_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let mut inputs: VecDeque<Input> = inputs.into_iter().collect();
-        while let Some(input) = inputs.pop_front() {
+        while let Some(input) = inputs.pop_front().or_else(|| self.mon.runnable().then_some(Input::Continue)) {
             let mut out = vec![];
             self.mon.handle(self.now(), &self.store, input, &mut out);
             for output in out {
@@ -143,6 +145,7 @@ impl Cluster {
                     }
                     Output::Send { to: Dest::Conn(conn), msg, .. } => self.sent.push_back((conn, msg)),
                     Output::AuthReply { conn, reply } => self.auth.push((conn, reply)),
+                    Output::AdminReply { body, .. } => self.admin_replies.push(body),
                     Output::Close { conn } => self.closed.push(conn),
                     Output::MonitorKey(key) => self.monitor_keys.push(key),
                     Output::Log { level, text } if level >= node::Level::Warn => self.warnings.push(text),

@@ -252,3 +252,21 @@ fn the_entities_of_a_keyring_keep_their_keys_in_a_new_cluster() {
     assert!(c.ok(r#"{"prefix":"auth get","entity":"client.admin"}"#).contains("caps osd = \"allow *\""));
     assert!(!c.key_of("client.bootstrap-osd").secret().is_empty());
 }
+
+#[test]
+fn requests_do_not_pile_up_without_a_quorum() {
+    let mut c = Cluster::on(Cluster::new().store, &[]);
+    c.disk_hangs = true;
+    c.input(Input::Start);
+    for n in 0..300 {
+        let nobody = Client::new(format!("client.{n}").parse().unwrap(), client_key(), &[]);
+        assert_eq!(c.log_in(&nobody, ENTITY_TYPE_CLIENT).err(), Some(13));
+        c.input(Input::Admin { id: n, command: r#"{"prefix":"quorum_status"}"#.to_owned() });
+        c.pass(20);
+    }
+    c.pass(60);
+    assert_eq!(c.admin_replies.len(), 300);
+    assert!(c.admin_replies[0].contains("no quorum"), "{}", c.admin_replies[0]);
+    c.input(Input::Admin { id: 0, command: r#"{"prefix":"ops"}"#.to_owned() });
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&c.admin_replies[300]).unwrap()["num_ops"], 100);
+}

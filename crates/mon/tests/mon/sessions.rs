@@ -12,6 +12,12 @@ fn subscribe(items: &[(&str, u64, u8)]) -> MMonSubscribe {
     MMonSubscribe { what: what.collect(), hostname: "vm".to_owned() }
 }
 
+fn add_epochs(c: &mut Cluster, count: u32) {
+    for verb in ["set", "unset"].into_iter().cycle().take(count as usize) {
+        c.ok(&format!(r#"{{"prefix":"osd {verb}","key":"noout"}}"#));
+    }
+}
+
 #[test]
 fn a_new_client_gets_an_id_a_monmap_and_its_settings() {
     let mut c = Cluster::new();
@@ -209,10 +215,7 @@ fn versions_and_pings_are_answered() {
 #[test]
 fn an_osd_behind_the_oldest_map_gets_that_one_in_full() {
     let mut c = Cluster::new();
-    for _ in 0..460 {
-        c.ok(r#"{"prefix":"osd set","key":"noout"}"#);
-        c.ok(r#"{"prefix":"osd unset","key":"noout"}"#);
-    }
+    add_epochs(&mut c, 920);
     let mut c = c.restart();
     let conn = c.client();
     c.send(conn, subscribe(&[("osdmap", 2, 0)]));
@@ -285,10 +288,7 @@ fn only_clients_skip_two_unreadable_maps_at_the_beginning() {
 fn the_maps_since_an_osd_went_down_are_kept() {
     let mut c = Cluster::with_osds(1);
     c.ok(r#"{"prefix":"osd down","ids":["0"]}"#);
-    for _ in 0..330 {
-        c.ok(r#"{"prefix":"osd set","key":"noout"}"#);
-        c.ok(r#"{"prefix":"osd unset","key":"noout"}"#);
-    }
+    add_epochs(&mut c, 660);
     let conn = c.client();
     c.send(conn, subscribe(&[("osdmap", 3, 0)]));
     let first = c.received(conn).into_iter().find_map(|b| match b {
@@ -371,4 +371,38 @@ fn the_port_of_msgr2_can_be_announced_for_old_clients() {
         assert!(r == -95 && rs.starts_with(words), "{addrs}: {r} {rs}");
     }
     assert_eq!(c.run(&set("[v2:127.0.0.1:3300")).0, -22);
+}
+
+#[test]
+fn many_maps_are_sent_in_turns_and_once_even_if_they_are_requested_again() {
+    let mut c = Cluster::new();
+    add_epochs(&mut c, 200);
+    let [a, b] = [(); 2].map(|()| c.client());
+    let message = |conn, msg| node::Input::Message { conn, via: node::Endpoint::Public, msg };
+    let from = |conn, epoch| message(conn, subscribe(&[("osdmap", epoch, 0)]).into());
+    let cmd = vec![r#"{"prefix":"osd set","key":"noout"}"#.to_owned()];
+    let change = messages::MMonCommand { paxos: 0.into(), fsid: fsid(), cmd, data: Default::default() };
+    c.sent.clear();
+    c.input_all([from(a, 2), from(b, 2), from(a, 41), message(b, change.into())]);
+    let order: Vec<_> = c.sent.iter().map(|(conn, m)| (*conn, matches!(m.body, Body::MOSDMap(_)))).collect();
+    assert_eq!(order[..5], [(a, true), (b, true), (b, false), (a, true), (b, true)]);
+    let maps = c.received(a).into_iter().flat_map(|body| match body {
+        Body::MOSDMap(m) => m.incremental_maps.keys().copied().collect::<Vec<_>>(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(maps.collect::<Vec<_>>(), Vec::from_iter(2..=202));
+}
+
+#[test]
+fn osds_are_told_when_maps_have_been_trimmed() {
+    let mut c = Cluster::with(&[("mon_min_osdmap_epochs", "5"), ("paxos_service_trim_min", "1")]);
+    let (osd, client) = (c.boot(0), c.client());
+    add_epochs(&mut c, 20);
+    [osd, client].into_iter().for_each(|conn| c.send(conn, subscribe(&[("osdmap", 0, 0)])));
+    c.ok(r#"{"prefix":"config set","who":"mon","name":"mon_osd_force_trim_to","value":"10"}"#);
+    c.sent.clear();
+    c.pass(10);
+    let got = c.received(osd);
+    assert!(matches!(got.as_slice(), [Body::MOSDMap(m)] if m.oldest_map == 10 && m.last().is_none()), "{got:?}");
+    assert_eq!(c.received(client), vec![]);
 }

@@ -45,6 +45,8 @@ struct Progress {
     waiting: bool,
     /// When a snapshot for it was requested from the owner, or sent.
     snapshot: Option<u64>,
+    /// The last entry in the snapshot that it was sent last.
+    snapshot_index: Index,
     /// When its last message came.
     heard: u64,
     /// The last heartbeat that it answered.
@@ -59,7 +61,21 @@ impl LeaderState {
 
 impl Progress {
     fn new(next: Index, now: u64) -> Self {
-        Self { matched: 0, confirmed: 0, next, probing: true, waiting: false, snapshot: None, heard: now, answered: 0 }
+        Self {
+            matched: 0,
+            confirmed: 0,
+            next,
+            probing: true,
+            waiting: false,
+            snapshot: None,
+            snapshot_index: 0,
+            heard: now,
+            answered: 0,
+        }
+    }
+
+    fn has_answered_since(&self, time: u64) -> bool {
+        self.heard >= time && self.answered > 0
     }
 }
 
@@ -192,7 +208,7 @@ impl Raft {
         let round = state.round;
         let now = state.now;
         let Some(p) = state.progress.get_mut(&to) else { return };
-        p.snapshot = Some(now);
+        (p.snapshot, p.snapshot_index) = (Some(now), index);
         p.waiting = true;
         self.send(to, Body::Snapshot { round, meta, data }, None);
     }
@@ -330,10 +346,19 @@ impl Raft {
     pub fn active_members(&self) -> Vec<MemberId> {
         let RoleState::Leader(state) = &self.role else { return Vec::new() };
         let since = state.now.saturating_sub(u64::from(self.setup.timing.election));
-        let active = |m: &MemberId| {
-            *m == self.setup.me || state.progress.get(m).is_some_and(|p| p.heard >= since && p.answered > 0)
-        };
+        let active =
+            |m: &MemberId| *m == self.setup.me || state.progress.get(m).is_some_and(|p| p.has_answered_since(since));
         self.members().iter().filter(active).collect()
+    }
+
+    /// The last entry that a leader can delete without making a member or learner need another snapshot. Those that have long been silent
+    /// do not count; installing a snapshot may keep one from answering for a while.
+    pub fn last_unneeded(&self) -> Index {
+        let RoleState::Leader(state) = &self.role else { return Index::MAX };
+        let since = state.now.saturating_sub(SNAPSHOT_TIMEOUT * u64::from(self.setup.timing.election));
+        let answering = state.progress.values().filter(|p| p.has_answered_since(since));
+        let has = answering.map(|p| p.matched.max(p.snapshot_index));
+        has.filter(|index| *index >= self.log.snapshot.index).min().unwrap_or(Index::MAX)
     }
 
     /// The active members without those that need a snapshot, which cannot help to commit anything yet: Ceph's quorum.

@@ -102,3 +102,29 @@ fn a_member_that_needs_a_snapshot_is_not_in_the_quorum_although_it_answers() {
     assert!(net.run_until(20_000, |net| lists(net).1));
     assert!(net.members[&other].applied.len() > 10);
 }
+
+#[test]
+fn entries_are_needed_for_a_member_that_catches_up_but_not_for_one_that_is_down() {
+    let (mut net, leader) = three(8);
+    let other = net.members.keys().copied().find(|m| *m != leader).expect("three members");
+    let unneeded = |net: &Net| net.members[&leader].raft.as_ref().expect("it runs").last_unneeded();
+    let propose = |net: &mut Net| {
+        (0..20).for_each(|_| net.propose());
+        net.run_until(3_000, |_| false);
+    };
+    net.compact = 3;
+    net.crash(other);
+    net.run_until(60_000, |_| false);
+    propose(&mut net);
+    net.run_until(60_000, |_| false);
+    let applied = net.members[&leader].applied.len() as u64;
+    assert_eq!(unneeded(&net), applied);
+    net.compact = 0;
+    net.start(other);
+    assert!(net.run_until(30_000, |net| net.members[&other].applied.len() as u64 == applied));
+    net.isolate(other);
+    propose(&mut net);
+    assert_eq!(unneeded(&net), applied);
+    net.heal();
+    assert!(net.run_until(20_000, |net| unneeded(net) == applied + 20));
+}

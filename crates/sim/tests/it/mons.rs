@@ -251,3 +251,43 @@ fn features_count_the_clients_of_all_monitors() {
     assert_eq!(features["client"][0]["num"], connected);
     assert_eq!(features["mon"][0]["num"], 3);
 }
+
+#[test]
+fn no_snapshots_are_made_for_a_monitor_while_it_is_down() {
+    let mut c = cluster(7, 3);
+    wait_quorum(&mut c, &["a", "b", "c"]);
+    c.world.crash(c.mons[2]);
+    // A new leader does not know which entries it has.
+    c.world.crash(c.mons[0]);
+    c.world.start(c.mons[0]);
+    wait_quorum(&mut c, &["a", "b"]);
+    c.world.trace = sim::Trace::keeping(usize::MAX);
+    for _ in 0..200 {
+        c.command(&json!({"prefix": "osd set", "key": "noout"}));
+        c.command(&json!({"prefix": "osd unset", "key": "noout"}));
+    }
+    c.run(60);
+    let snapshots = |c: &Cluster| c.world.trace.lines().filter(|line| line.contains("gets a snapshot")).count();
+    assert_eq!(snapshots(&c), 0);
+    c.world.start(c.mons[2]);
+    wait_quorum(&mut c, &["a", "b", "c"]);
+    assert_eq!(snapshots(&c), 1);
+}
+
+#[test]
+fn a_monitor_that_is_removed_while_it_catches_up_gets_no_vote() {
+    let mut c = cluster(3, 3);
+    wait_quorum(&mut c, &["a", "b", "c"]);
+    c.world.crash(c.mons[2]);
+    c.wipe_mon(2);
+    c.run(5);
+    c.world.trace = sim::Trace::keeping(100);
+    c.world.start(c.mons[2]);
+    c.world
+        .run_while(Duration::from_secs(30), |world| world.trace.lines().any(|line| line.ends_with("is catching up")));
+    c.world.cut(&c.mons[2..], &c.mons[..2]);
+    c.command(&json!({"prefix": "mon rm", "name": "c"}));
+    c.heal();
+    c.run(30);
+    assert_eq!(c.world.mon(c.mons[0]).expect("it runs").raft().members().len(), 2);
+}
