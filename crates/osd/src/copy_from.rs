@@ -30,6 +30,8 @@ pub const OWN_CONN: ConnId = ConnId(u64::MAX - 1);
 
 /// How long to wait for a reply before the request is repeated.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same if the OSD cannot be reached. Its session keeps every request.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Debug)]
 struct Copy {
@@ -103,7 +105,10 @@ impl Osd {
     }
 
     pub(crate) fn repeat_late_requests(&mut self, cx: &mut Cx) {
-        let late = self.copies.waiting.iter().filter(|(_, c)| c.requested_at + REPLY_TIMEOUT <= cx.now.mono);
+        let primary = |c: &Copy| Some(locate(self.maps.as_ref()?.current(), c.fetch.source())?.2);
+        let is_unreachable = |c: &Copy| primary(c).is_some_and(|osd| self.heartbeats.unreachable().contains(&osd));
+        let timeout = |c: &Copy| if is_unreachable(c) { UNREACHABLE_TIMEOUT } else { REPLY_TIMEOUT };
+        let late = self.copies.waiting.iter().filter(|(_, c)| c.requested_at + timeout(c) <= cx.now.mono);
         for tid in late.map(|(tid, _)| *tid).collect::<Vec<_>>() {
             if let Some(copy) = self.copies.waiting.remove(&tid) {
                 // With the same number: the first reply may only be slow, and then so is every other one.

@@ -158,6 +158,7 @@ impl Osd {
             return self.refuse_message(cx, conn, &msg);
         }
         let from = c.peer().name.num as OsdId;
+        self.heartbeats.session_changed(cx.now, from);
         match &msg.body {
             Body::MOSDMap(m) => return self.new_maps(cx, m, false),
             // Between OSDs these belong to `COPY_FROM`.

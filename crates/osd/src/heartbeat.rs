@@ -87,6 +87,8 @@ pub struct Heartbeats {
     peers: SortedMap<OsdId, HbPeer>,
     clocks: SortedMap<OsdId, ClockDelta>,
     clock_epochs: SortedMap<OsdId, Epoch>,
+    /// As of the last round.
+    unreachable: SortedSet<OsdId>,
     last_round: Duration,
     next_round: Duration,
     /// Between two rounds, if a peer has not answered the last one or there are few peers.
@@ -129,6 +131,7 @@ impl Heartbeats {
             peers: SortedMap::new(),
             clocks: SortedMap::new(),
             clock_epochs: SortedMap::new(),
+            unreachable: SortedSet::new(),
             last_round: Duration::ZERO,
             next_round: Duration::ZERO,
             interval: Duration::ZERO,
@@ -158,6 +161,19 @@ impl Heartbeats {
 
     pub fn clocks(&self) -> &SortedMap<OsdId, ClockDelta> {
         &self.clocks
+    }
+
+    /// See [`pg::Env::unreachable`].
+    pub fn unreachable(&self) -> &SortedSet<OsdId> {
+        &self.unreachable
+    }
+
+    /// Called when a peer sends a message or its session is reset. It then counts as reachable for a while, even if pings fail.
+    pub fn session_changed(&mut self, now: Now, osd: OsdId) {
+        self.unreachable.remove(&osd);
+        if let Some(peer) = self.peers.get_mut(&osd) {
+            peer.session_changed = now.mono;
+        }
     }
 
     pub fn peers(&self) -> SortedSet<OsdId> {
@@ -190,6 +206,7 @@ impl Heartbeats {
     /// peers down or elsewhere, or this OSD no longer monitors them.
     pub fn set_peers(&mut self, wanted: SortedMap<OsdId, Wanted>) {
         self.peers.retain(|osd, peer| wanted.get(osd).is_some_and(|w| w.addrs == peer.addrs));
+        self.unreachable.retain(|osd| self.peers.contains_key(osd));
         if wanted.len() > self.peers.len() {
             // Read leases need the clocks of new peers.
             self.next_round = self.next_round.min(self.last_round + self.interval);
@@ -240,6 +257,7 @@ impl Heartbeats {
         }
         self.last_round = now.mono;
         self.next_round = now.mono + self.until_next_round(now);
+        self.unreachable = self.peers.iter().filter(|(_, p)| p.is_unreachable(now.mono)).map(|(osd, _)| *osd).collect();
         let osds: Vec<OsdId> = self.peers.keys().copied().collect();
         osds.into_iter().flat_map(|osd| self.ping_peer(now, us, osd)).collect()
     }
@@ -534,6 +552,23 @@ mod tests {
         assert!(calm.iter().all(|begun| (12..=14).contains(&begun.len())), "every 5 s: {calm:?}");
         let last = calm.each_ref().map(|begun| begun.last().map_or(0, |at| at % 50));
         assert!(last[0].abs_diff(last[1]) > 5 && last[1].abs_diff(last[2]) > 5, "{last:?}");
+    }
+
+    #[test]
+    fn a_peer_is_unreachable_while_nothing_has_come_from_it_for_long() {
+        let mut hb = with_peers(0, 3);
+        let unreachable = |hb: &Heartbeats| Vec::from_iter(hb.unreachable().iter().copied());
+        play(&mut hb, 1..60, &[1]);
+        assert_eq!(unreachable(&hb), [0; 0]);
+        hb.session_changed(at(60.0), 2);
+        play(&mut hb, 60..100, &[1]);
+        assert_eq!(unreachable(&hb), [3]);
+        play(&mut hb, 100..1000, &[1]);
+        assert_eq!(unreachable(&hb), [2, 3]);
+        hb.session_changed(at(1000.0), 2);
+        assert_eq!(unreachable(&hb), [3]);
+        play(&mut hb, 1000..1002, &[1, 3]);
+        assert_eq!(unreachable(&hb), [0; 0]);
     }
 
     #[test]

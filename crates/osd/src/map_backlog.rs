@@ -1,6 +1,6 @@
 //! Keeps an OSD that lacks thousands of maps from taking them faster than its disk stores them.
 //!
-//! A monitor sends all of them at once. Each small incremental becomes a full map, which stays in memory until it has committed.
+//! A monitor sends them without waiting. Each small incremental becomes a full map, which stays in memory until it has committed.
 
 use std::collections::VecDeque;
 
@@ -12,6 +12,8 @@ use crate::context::Cx;
 
 /// With so many bytes of maps uncommitted, further ones wait.
 const UNCOMMITTED_MAX: usize = 16 << 20;
+/// The same while the store waits for space.
+const UNCOMMITTED_MAX_IF_FULL: usize = 256 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct MapBacklog {
@@ -46,7 +48,8 @@ impl MapBacklog {
     }
 
     pub fn is_runnable(&self) -> bool {
-        self.has_waiting() && (self.uncommitted_bytes < UNCOMMITTED_MAX || self.waits_for_space)
+        let max = if self.waits_for_space { UNCOMMITTED_MAX_IF_FULL } else { UNCOMMITTED_MAX };
+        self.has_waiting() && self.uncommitted_bytes < max
     }
 }
 
@@ -110,6 +113,9 @@ mod tests {
             osd.handle(at(1), &store, Input::Continue, &mut out);
         }
         assert_eq!(osd.epoch(), 60);
+        osd.map_backlog.submitted(Token(u64::MAX), UNCOMMITTED_MAX_IF_FULL);
+        osd.map_backlog.waiting.push_back(MOSDMap::default());
+        assert!(!osd.runnable(), "but memory is limited, too");
     }
 
     #[test]

@@ -88,6 +88,8 @@ impl Osd {
         if from_mon {
             self.cluster_maps.oldest = self.cluster_maps.oldest.max(m.oldest_map);
             self.cluster_maps.awaited_until = None;
+            // Old maps may have filled the store, which would not take the new ones.
+            self.trim_maps(cx);
         }
         self.cluster_maps.newest = self.cluster_maps.newest.max(m.newest_map);
         let Some(maps) = &mut self.maps else { return };
@@ -239,6 +241,23 @@ mod tests {
     use super::*;
     use crate::State;
     use crate::testing::{at, learn, led_by, osd, peer, with_pool};
+
+    #[test]
+    fn old_maps_are_deleted_before_new_ones_are_stored() {
+        let (osd, store) = osd();
+        let mut osd = (2..=100).fold(osd, |osd, epoch| learn(osd, &store, led_by(epoch, 1), 1).0);
+        let incs = (101..=140).map(|epoch| (epoch, denc::to_bytes(&led_by(epoch, 1), features::ALL)));
+        let m = MOSDMap { incremental_maps: incs.collect(), oldest_map: 90, newest_map: 140, ..MOSDMap::default() };
+        let mut out = Vec::new();
+        osd.new_maps(&mut Cx { now: at(2), store: &store, out: &mut out }, &m, true);
+        let removals = out.iter().filter_map(|output| match output {
+            Output::Submit { txn, .. } => {
+                Some(txn.ops.iter().filter(|op| matches!(op, os::TxOp::Remove { .. })).count())
+            }
+            _ => None,
+        });
+        assert!(removals.take(1).eq([2 * 50]));
+    }
 
     /// In the epoch that the monitor cannot read, another OSD may have written to the PG.
     #[test]

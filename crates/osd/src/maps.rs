@@ -279,7 +279,8 @@ impl Maps {
 
     /// Deletes maps before `bound`, a limited number per call.
     pub fn trim(&mut self, bound: Epoch) -> Option<Transaction> {
-        const MAX_PER_CALL: u32 = 30;
+        /// More than a message from a monitor adds.
+        const MAX_PER_CALL: u32 = 50;
         let oldest = self.superblock.oldest_map;
         let end = bound.min(self.epoch()).min(oldest + MAX_PER_CALL);
         if oldest == 0 || end <= oldest {

@@ -23,12 +23,16 @@ use crate::{Osd, Timer, metadata_space};
 const REPORT_DELAY: Duration = Duration::from_millis(50);
 /// How long to wait after a failed connection.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long the messenger may try to reach a manager that does not answer. It keeps all messages meanwhile.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The session with the manager.
 #[derive(Debug, Default)]
 pub struct MgrSession {
     map: MgrMap,
     conn: Option<ConnId>,
+    /// Since when `MMgrOpen` waits for a connection.
+    connecting_since: Option<Duration>,
     /// The interval that the manager asked for.
     period: Option<Duration>,
     /// PGs whose state changed since the last report.
@@ -64,7 +68,7 @@ impl Osd {
         let moved = map.active_addrs != self.mgr.map.active_addrs || map.active_gid != self.mgr.map.active_gid;
         let old = std::mem::replace(&mut self.mgr.map, map);
         if moved {
-            self.mgr.conn = None;
+            (self.mgr.conn, self.mgr.connecting_since) = (None, None);
             // Also if it never answered, or connecting to it would be retried forever.
             if !old.active_addrs.is_empty() {
                 cx.out.push(Output::ClosePeer { via: Endpoint::Public, addrs: old.active_addrs });
@@ -75,10 +79,17 @@ impl Osd {
     }
 
     fn connect_mgr(&mut self, cx: &mut Cx) {
-        let mgr = &self.mgr.map;
-        if self.mgr.conn.is_some() || mgr.active_addrs.is_empty() {
+        let mgr = &self.mgr;
+        if mgr.conn.is_some() || mgr.map.active_addrs.is_empty() {
             return;
         }
+        self.timers.set(Timer::Report, cx.now.mono + RETRY);
+        match mgr.connecting_since {
+            Some(since) if cx.now.mono < since + CONNECT_TIMEOUT => return,
+            Some(_) => cx.out.push(Output::ClosePeer { via: Endpoint::Public, addrs: mgr.map.active_addrs.clone() }),
+            None => (),
+        }
+        let mgr = &mgr.map;
         let to = Dest::Peer {
             via: Endpoint::Public,
             name: EntityName::mgr(mgr.active_gid as i64),
@@ -89,7 +100,7 @@ impl Osd {
         self.mgr.declared.clear();
         let open = MMgrOpen { daemon_name: self.setup.whoami.to_string(), config, ..MMgrOpen::default() };
         cx.out.push(Output::Send { to, msg: open.into(), after: None });
-        self.timers.set(Timer::Report, cx.now.mono + RETRY);
+        self.mgr.connecting_since = Some(cx.now.mono);
     }
 
     /// Whether the peer is the active manager. Another one may have become active since the connection was started.
@@ -106,7 +117,7 @@ impl Osd {
         if self.mgr.conn != Some(conn) {
             return false;
         }
-        self.mgr.conn = None;
+        (self.mgr.conn, self.mgr.connecting_since) = (None, None);
         self.mgr.period = None;
         // The next manager sends its own queries.
         self.tracker.groups.set_queries(&PerfQueries::new());
@@ -115,6 +126,7 @@ impl Osd {
     }
 
     pub(crate) fn mgr_refused(&mut self, now: Now) {
+        self.mgr.connecting_since = None;
         self.timers.set(Timer::Report, now.mono + RETRY);
     }
 
@@ -272,4 +284,25 @@ fn put_compressed(statfs: &mut StoreStatfs, space: CompressedSpace) {
     statfs.data_compressed = space.compressed.cast_signed();
     statfs.data_compressed_allocated = space.allocated.cast_signed();
     statfs.data_compressed_original = space.original.cast_signed();
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{AddrType, EntityAddr};
+
+    use super::*;
+    use crate::testing::{at, osd};
+
+    #[test]
+    fn only_one_message_waits_for_a_manager_that_does_not_answer() {
+        let ((mut osd, store), mut out) = (osd(), Vec::new());
+        osd.mgr.map.active_addrs = EntityAddr::parse("v2:127.0.0.1:6800/1", AddrType::Msgr2).unwrap().into();
+        for sec in 0..100 {
+            osd.send_report(&mut Cx { now: at(sec), store: &store, out: &mut out });
+        }
+        osd.mgr_refused(at(100));
+        osd.send_report(&mut Cx { now: at(101), store: &store, out: &mut out });
+        let is_send = |output: &Output| matches!(output, Output::Send { .. });
+        assert_eq!(out.iter().map(is_send).collect::<Vec<_>>(), [true, false, true, true]);
+    }
 }

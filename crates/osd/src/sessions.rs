@@ -92,6 +92,9 @@ impl Osd {
     /// keep for a client.
     pub(crate) fn session_lost(&mut self, cx: &mut Cx, conn: ConnId, peer: EntityName) {
         self.drop_deferred_pushes(conn);
+        if peer.is_osd() {
+            self.heartbeats.session_changed(cx.now, peer.num as OsdId);
+        }
         for id in self.pg_ids() {
             if peer.is_client() {
                 self.with_pg(cx, id, |pg, env| pg.conn_reset(env, conn));

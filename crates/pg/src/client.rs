@@ -35,7 +35,7 @@ use crate::recovery::Recovery;
 use crate::replica_read::may_read_anywhere;
 use crate::scrub::Scrub;
 use crate::session::Session;
-use crate::space::Admission;
+use crate::space::{Admission, SpaceNeeded};
 use crate::track::{ClientInfo, Event, OpReport, Trace};
 use crate::watch::{Effects, Expired};
 
@@ -60,6 +60,7 @@ pub(crate) struct ClientOp {
     pub copied: Option<Box<Copied>>,
     /// The result of the request that it repeats, which the log may forget while the op waits for recovery.
     pub recorded: Option<Box<Recorded>>,
+    pub space_needed: Option<Box<SpaceNeeded>>,
     /// What it holds on [`Self::head`].
     pub lock: Lock,
     /// What it holds in memory.
@@ -95,6 +96,7 @@ impl ClientOp {
             prefetched: Prefetched::new(),
             copied: None,
             recorded: None,
+            space_needed: None,
             lock: Lock::None,
             share: Share::default(),
             trace: Box::default(),
@@ -271,6 +273,7 @@ impl Pg {
                             prefetched,
                             copied,
                             recorded: None,
+                            space_needed: None,
                             lock,
                             share,
                             trace,
@@ -513,7 +516,7 @@ impl Primary {
             op.delayed(env.now, "waiting for scrub");
             return pg.waiting.for_scrub.push(op);
         }
-        if op.access.write_ordered() && pg.waiting.is_room_awaited(&op) {
+        if op.access.write_ordered() && (pg.waiting.is_room_awaited(&op) || self.still_lacks_space(pg, env, &op)) {
             op.delayed(env.now, "waiting for room");
             return pg.waiting.hold_for_room(op);
         }
@@ -581,7 +584,9 @@ impl Primary {
             }
             Executed::Write(ws) => match self.check_space(pg, env, &op, &ws) {
                 Admission::Admit => self.submit_op(pg, env, op, *ws),
-                Admission::Wait => return self.wait_for_room(pg, env, op),
+                Admission::Wait(needed) => {
+                    return self.wait_for_room(pg, env, ClientOp { space_needed: Some(needed.into()), ..op });
+                }
                 Admission::Refuse => self.fail_op(pg, env, op, ENOSPC),
             },
             Executed::Blocked(Blocked::Missing(soid)) => self.wait_for_object(pg, env, op, soid),

@@ -72,6 +72,8 @@ pub(crate) struct PgCopy {
     pub missing: Missing,
     /// Some of the snapshots that have left the map's queue since this copy was created.
     pub recently_purged: types::IntervalSet,
+    /// Snapshots that this primary has trimmed and that do not fit into its info.
+    pub more_purged: types::IntervalSet,
     /// One snapshot from each of the ranges that were added last, oldest first. It is not stored.
     pub last_purged: Vec<types::SnapId>,
     pub dirty: Dirty,
@@ -159,6 +161,7 @@ impl PgCopy {
             reads: Reads::default(),
             snap_map: SnapMap::default(),
             recently_purged: types::IntervalSet::new(),
+            more_purged: types::IntervalSet::new(),
             last_purged: Vec::new(),
             pieces: PieceReads::default(),
             temp_objects: BTreeMap::new(),

@@ -11,7 +11,7 @@ use messages::Message;
 use node::{ConnId, Level, Now, Token};
 use os::{Access, Coll, ObjectRead, Transaction};
 use osdmap::OsdMap;
-use sorted::SortedMap;
+use sorted::{SortedMap, SortedSet};
 use types::options::Config;
 use types::pool::MergeRole;
 use types::{EVersion, Epoch, GHObject, OsdId};
@@ -35,6 +35,9 @@ pub struct Env<'a> {
     pub failsafe_full: bool,
     /// What heartbeats have told about the peers' monotonic clocks.
     pub clocks: &'a SortedMap<OsdId, ClockDelta>,
+    /// Peers that have long been unreachable, although the map has them up. Periodic messages to them stop: their
+    /// sessions would keep them all, perhaps for weeks.
+    pub unreachable: &'a SortedSet<OsdId>,
     pub tokens: &'a mut Tokens,
     pub tracker: &'a mut Tracker,
     pub refusals: &'a mut Refusals,

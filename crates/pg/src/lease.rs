@@ -299,7 +299,10 @@ impl Primary {
         // Backfill targets get it only so that they report their free space.
         let targets = self.backfill_targets.iter().copied().filter(|o| !pg.is_acting(*o));
         for osd in members(&pg.ua.acting).chain(targets).filter(|o| *o != pg.whoami) {
-            self.send_lease(pg, env, osd);
+            // One must be under way: its answer may be all that shows that the member is back.
+            if self.leases_unanswered.insert(osd) || !env.unreachable.contains(&osd) {
+                self.send_lease(pg, env, osd);
+            }
         }
         // Replicas serve by the lease before this one: the next must arrive before it ends.
         pg.leases.renew_at = Some(env.now.mono + pg.leases.interval.mul_f64(0.4));
@@ -332,6 +335,7 @@ impl Primary {
         if pg.is_stale(from, m.epoch) || !self.is_active() {
             return;
         }
+        self.leases_unanswered.remove(&from);
         env.space.reported_with_lease(env.now.mono, from, m.free_space);
         env.space.reported_size(from, m.store_size);
         // A small disk can run out of space without a new map.

@@ -118,6 +118,8 @@ pub(crate) struct Primary {
     pub given_up: GivenUp,
     pub salvage: Option<Box<Salvage>>,
     pub resend: Resend,
+    /// The members that have not answered since the last renewal.
+    pub leases_unanswered: SortedSet<OsdId>,
 }
 
 impl Primary {
@@ -142,6 +144,7 @@ impl Primary {
             unanswered: Unanswered::default(),
             salvage: None,
             resend: Resend::default(),
+            leases_unanswered: SortedSet::new(),
         }
     }
 

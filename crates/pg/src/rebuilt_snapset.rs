@@ -117,7 +117,8 @@ impl PgCopy {
 
     /// A clone's snapshots in the index, without those that were trimmed as far as we know. A reverted clone has missed that.
     fn untrimmed(&self, indexed: &[SnapId], in_snapset: Option<&Vec<SnapId>>) -> Vec<SnapId> {
-        let is_purged = |snap| self.info.purged_snaps.contains(snap) || self.recently_purged.contains(snap);
+        let purged = [&self.info.purged_snaps, &self.more_purged, &self.recently_purged];
+        let is_purged = |snap| purged.iter().any(|snaps| snaps.contains(snap));
         let is_left = |snap: &SnapId| !is_purged(*snap) && in_snapset.is_none_or(|listed| listed.contains(snap));
         indexed.iter().copied().filter(is_left).collect()
     }

@@ -1,8 +1,8 @@
 //! Resending. A session between OSDs loses no message, but it can end within an interval, because the peer forgot it or
 //! took it for an older one. Then messages are lost, and no map makes anyone start over.
 //!
-//! Invariant: whatever a PG waits for from a peer is requested again when the session with that peer was lost, and in
-//! any case after a pause that doubles each time. Everything may be answered or carried out twice: a question has the
+//! Invariant: whatever a PG waits for from a peer is requested again when the session with that peer was lost, and,
+//! unless it is unreachable, after a pause that doubles each time. Everything may be answered or carried out twice: a question has the
 //! same answer until the asker moves on, an activation is taken once and confirmed each time, and a write is known by
 //! its version.
 
@@ -61,6 +61,7 @@ impl Pg {
 
 impl Primary {
     fn peer_reset(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
+        self.leases_unanswered.remove(&osd);
         self.ask_again(pg, env, &|o| o == osd);
         if !self.is_active() {
             return;
@@ -163,13 +164,14 @@ impl Primary {
         if self.resend.at.is_none_or(|at| at > env.now.mono) {
             return;
         }
+        let unreachable = env.unreachable;
         if let Some(Waiting::Write(_)) = self.resend.what {
             let late: Vec<OsdId> = self.repops.oldest().map(|(_, w)| w.to_vec()).unwrap_or_default();
-            for osd in late.into_iter().filter(|o| *o != pg.whoami) {
+            for osd in late.into_iter().filter(|o| *o != pg.whoami && !unreachable.contains(o)) {
                 self.resend_repops(pg, env, osd);
             }
         }
-        self.ask_again(pg, env, &|_| true);
+        self.ask_again(pg, env, &|osd| !unreachable.contains(&osd));
         self.resend.pause = (self.resend.pause * 2).min(PAUSE_MAX);
         self.resend.at = Some(env.now.mono + self.resend.pause);
     }

@@ -10,6 +10,9 @@
 //! The queue is the map's `removed_snaps_queue` without the snapshots that this PG has already trimmed
 //! (`pg_info_t::purged_snaps`). Only the primary of a clean PG trims, with replicated writes like those of clients.
 //!
+//! While another PG of the pool cannot trim, snapshots stay in the map's queue. The info, which many writes store, then has only as
+//! many of the first ones as a report can have. The primary remembers the others; the next one searches their clones again.
+//!
 //! Unless a pause is configured, there is one only on a hard disk under client load, in proportion to how long the
 //! round took. (Unlike Ceph, which pauses for 5 s there, and so needs hours for a snapshot of a large image.)
 //!
@@ -36,6 +39,7 @@ use crate::pg::Pg;
 use crate::prefetch::Prefetch;
 use crate::primary::Primary;
 use crate::snap_map::{self, CloneSearch};
+use crate::stats::PURGED_INTERVALS_MAX;
 
 /// The pause after a round on a hard disk under client load, as a multiple of the round's duration, and its limit.
 const PAUSE_FACTOR: u32 = 4;
@@ -184,6 +188,14 @@ impl PgCopy {
         all
     }
 
+    /// Moves the first of the trimmed snapshots into the info, and the others out of it. Returns whether it has changed.
+    fn record_purged(&mut self) -> bool {
+        self.more_purged.union_of(&self.info.purged_snaps);
+        let first: IntervalSet = self.more_purged.iter().take(PURGED_INTERVALS_MAX).collect();
+        self.more_purged.subtract(&first);
+        std::mem::replace(&mut self.info.purged_snaps, first) != self.info.purged_snaps
+    }
+
     /// Writes ignore the snapshots in the map's queue. Those that leave it must not get a clone from an older write,
     /// or from a client that has not learned of their removal yet: nobody would trim it.
     pub(crate) fn note_purged_snaps(&mut self) {
@@ -226,6 +238,7 @@ impl Primary {
         queue.subtract(&purged);
         // Snapshots that have left the map's queue need not be stored any longer.
         pg.info.purged_snaps = purged;
+        pg.more_purged.clear();
         self.trim.queue = queue;
     }
 
@@ -239,6 +252,8 @@ impl Primary {
         }
         let Some(purged) = map.new_purged_snaps.get(&pool) else { return };
         pg.info.purged_snaps.subtract(purged);
+        pg.more_purged.subtract(purged);
+        pg.record_purged();
         // Another primary of this PG may have trimmed them.
         self.trim.queue.subtract(purged);
         pg.dirty.info = true;
@@ -379,7 +394,7 @@ impl Primary {
         for _ in 0..=EMPTY_SNAPS_MAX {
             let Some(snap) = trimmed else { break };
             self.trim.queue.erase(snap, 1);
-            pg.info.purged_snaps.insert_one(snap);
+            pg.more_purged.insert_one(snap);
             let is_empty = |snap: &SnapId| {
                 let search = pg.search_clones(*snap, 1, None);
                 let is_in_memory = !search.accesses().any(|access| env.store.residency().would_wait(&access));
@@ -387,8 +402,10 @@ impl Primary {
             };
             trimmed = self.trim.next_snap().filter(|_| pg.snap_map.is_stored()).filter(is_empty);
         }
-        pg.dirty.info = true;
-        self.share_info(pg, env);
+        if pg.record_purged() {
+            pg.dirty.info = true;
+            self.share_info(pg, env);
+        }
         self.turn_to_next_snap(pg, env);
     }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use os::{ObjectRead, Transaction};
 use osdmap::OsdMap;
 use sorted::{SortedMap, SortedSet};
-use types::{HObject, OsdId, PoolId, SpgId, osd_state};
+use types::{EVersion, HObject, OsdId, PoolId, SpgId, osd_state};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -331,8 +331,28 @@ impl PeerSpace {
 pub(crate) enum Admission {
     Admit,
     /// Until there is space.
-    Wait,
+    Wait(SpaceNeeded),
     Refuse,
+}
+
+/// What a waiting write needs. Finding that out again may mean reading a whole omap.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SpaceNeeded {
+    bytes: u64,
+    /// See [`state_of`].
+    as_of: (Option<EVersion>, usize),
+    /// It can depend on more, such as the source of a copy.
+    until: Duration,
+}
+
+/// For how long a [`SpaceNeeded`] is relied on.
+const SPACE_NEEDED_FRESH: Duration = Duration::from_secs(60);
+
+/// The last write of the op's object, and how many snapshots there are that may need a clone.
+fn state_of(pg: &PgCopy, op: &ClientOp) -> (Option<EVersion>, usize) {
+    let removed = pg.map.removed_snaps_queue.get(&pg.id.pgid.pool);
+    let snaps = op.msg.snaps.iter().filter(|snap| removed.is_none_or(|removed| !removed.contains(**snap)));
+    (pg.log.newest(&op.head()).map(|entry| entry.version), snaps.count() + pg.pool.snaps.len())
 }
 
 impl Primary {
@@ -350,8 +370,21 @@ impl Primary {
         match self.fits_everywhere(pg, env, need, reserve) {
             true => Admission::Admit,
             false if tries => Admission::Refuse,
-            false => Admission::Wait,
+            false => {
+                let until = env.now.mono + SPACE_NEEDED_FRESH;
+                Admission::Wait(SpaceNeeded { bytes: need, as_of: state_of(pg, op), until })
+            }
         }
+    }
+
+    /// Whether a write that has waited for space would have to wait again.
+    pub(crate) fn still_lacks_space(&self, pg: &PgCopy, env: &Env, op: &ClientOp) -> bool {
+        op.space_needed.as_ref().is_some_and(|needed| {
+            env.space.is_low()
+                && env.now.mono < needed.until
+                && needed.as_of == state_of(pg, op)
+                && !self.fits_everywhere(pg, env, needed.bytes, Reserve::Usual)
+        })
     }
 
     /// Whether the PG itself may change the info of an object, which may have large attributes.

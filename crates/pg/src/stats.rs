@@ -24,7 +24,7 @@ pub(crate) struct Published {
 
 /// Maximum number of intervals of purged snapshots in one report: Ceph's default of
 /// `osd_max_snap_prune_intervals_per_epoch`.
-const PURGED_INTERVALS_MAX: usize = 512;
+pub(crate) const PURGED_INTERVALS_MAX: usize = 512;
 
 impl Pg {
     /// Current bits of [`types::pg_state`].

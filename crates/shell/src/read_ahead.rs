@@ -51,10 +51,19 @@ pub(crate) struct Changes {
     /// The number of transactions so far.
     submitted: u64,
     last: HashMap<Coll, u64>,
+    /// For collections that are not in `last`.
+    others: u64,
 }
 
 impl Changes {
+    /// Otherwise those of deleted pools would stay.
+    const COLLECTIONS_MAX: usize = 4096;
+
     pub fn note(&mut self, txn: &Transaction) {
+        if self.last.len() >= Self::COLLECTIONS_MAX {
+            self.last.clear();
+            self.others = self.submitted;
+        }
         self.submitted += 1;
         let mut before = None;
         for op in &txn.ops {
@@ -72,7 +81,7 @@ impl Changes {
 
     /// Whether data is current that was read when so many transactions had been submitted.
     pub fn allow(&self, ahead: &Ahead, submitted: u64) -> bool {
-        self.last.get(&ahead.coll).is_none_or(|last| *last <= submitted)
+        *self.last.get(&ahead.coll).unwrap_or(&self.others) <= submitted
     }
 }
 
@@ -136,6 +145,8 @@ mod tests {
         write(&mut store, &mut changes, 0, b"after!");
         assert!(!changes.allow(&ahead, submitted));
         assert!(changes.allow(&read_ahead(&store, 0, 100).expect("it is there"), changes.submitted()));
+        (2..5000).for_each(|seed| write(&mut store, &mut changes, seed, b"other"));
+        assert!(changes.last.len() < 1000 && !changes.allow(&ahead, submitted));
     }
 
     #[test]

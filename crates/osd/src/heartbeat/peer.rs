@@ -8,6 +8,11 @@ use types::{EntityAddrVec, HbPing, OsdId};
 use super::times::Window;
 use super::{HbAddrs, HbNet};
 
+/// After so much silence, a peer that is still up counts as unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(60);
+/// How many unanswered pings are remembered: the oldest and the newest ones.
+const OPEN_MAX: usize = 256;
+
 /// A peer to ping.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
@@ -59,6 +64,8 @@ pub(crate) struct HbPeer {
     /// When it was last pinged between two rounds.
     pub pinged_early: Option<Duration>,
     probed: Option<Duration>,
+    /// See [`super::Heartbeats::session_changed`].
+    pub session_changed: Duration,
 }
 
 impl HbPeer {
@@ -75,6 +82,7 @@ impl HbPeer {
             reported: None,
             pinged_early: None,
             probed: None,
+            session_changed: Duration::ZERO,
         }
     }
 
@@ -85,7 +93,14 @@ impl HbPeer {
 
     pub fn pinged(&mut self, mono: Duration) {
         self.first_tx.get_or_insert(mono);
+        if self.open.len() == OPEN_MAX {
+            self.open.remove(OPEN_MAX / 2);
+        }
         self.open.push_back(OpenPing { sent: mono, awaited: [true; 2] });
+    }
+
+    pub fn is_unreachable(&self, mono: Duration) -> bool {
+        self.overdue(mono, UNREACHABLE_AFTER) && mono > self.session_changed + UNREACHABLE_AFTER
     }
 
     /// Whether a ping has not been answered on both networks within the grace period.
@@ -171,4 +186,22 @@ pub(crate) fn mtu_text(osd: OsdId, addrs: &HbAddrs, net: HbNet, size: u32) -> St
         "osd.{osd} at {at} answers small pings over the {name} network but not those of {size} bytes: large packets \
          are dropped, so check the MTU of both hosts and of the switches between them"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_some_of_the_pings_to_a_silent_peer_are_remembered() {
+        let [front, back, cluster, public] = Default::default();
+        let mut peer = HbPeer::new(Wanted { addrs: HbAddrs { front, back, cluster, public }, is_remote: true });
+        let secs = Duration::from_secs;
+        (1..=10_000).for_each(|sec| peer.pinged(secs(sec)));
+        assert_eq!((peer.open.len(), peer.deadline(secs(20))), (OPEN_MAX, Some(secs(21))));
+        for net in [HbNet::Back, HbNet::Front] {
+            peer.answered(secs(10_000), 0, net, secs(10_000).as_nanos() as i64);
+        }
+        assert!(peer.has_answered());
+    }
 }

@@ -149,6 +149,8 @@ impl Kind {
 pub(crate) struct Scrub {
     /// When to check whether a scrub is due.
     next_check: Option<Duration>,
+    /// When a read error last caused a scrub, and the pause after it if it does not help, in seconds.
+    after_read_error: Option<(u32, u32)>,
     run: Option<Run>,
     last_tid: u64,
     /// The findings of the last scrub.

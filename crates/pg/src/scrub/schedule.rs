@@ -31,8 +31,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const REQUEST_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Added by [`Pg::age_scrub`], to be certain that the scrub is due.
 const AGE_EXTRA_SECS: u32 = 100;
-/// After a read error, the PG is scrubbed only if the last deep scrub was longer ago than this.
-const READ_ERROR_INTERVAL_SECS: u32 = 60;
+/// After a read error, the PG is scrubbed only if the last deep scrub was longer ago than this. While such scrubs fail or leave
+/// errors, each pause is four times as long as the last, since clients may repeat the read for days.
+const READ_ERROR_PAUSE_SECS: u32 = 60;
+const READ_ERROR_PAUSE_MAX_SECS: u32 = 24 * 3600;
 /// A deep scrub is late from this multiple of its interval on. With the default options, it starts by 1.21 if nothing is
 /// in its way, and `PG_NOT_DEEP_SCRUBBED` is raised at 1.75.
 const DEEP_LATE_RATIO: f64 = 1.25;
@@ -108,11 +110,17 @@ impl PgCopy {
 impl Primary {
     /// Our copy of an object is unreadable, and it is unknown whether another one is good: compare all copies.
     pub(crate) fn scrub_after_read_error(&mut self, pg: &mut PgCopy, env: &Env) {
-        let last = pg.info.history.last_deep_scrub_stamp.sec;
-        let is_recent = env.now.wall.sec.saturating_sub(last) < READ_ERROR_INTERVAL_SECS;
+        let (now, ended) = (env.now.wall.sec, pg.info.history.last_deep_scrub_stamp.sec);
+        let has_errors = pg.info.stats.stats.sum.num_scrub_errors > 0;
+        let (last, pause) = match self.scrub.after_read_error {
+            Some((began, pause)) if has_errors || ended < began => (ended.max(began), pause),
+            _ => (ended, READ_ERROR_PAUSE_SECS),
+        };
+        let is_recent = now.saturating_sub(last) < pause;
         let has_scrub = self.scrub.run.is_some() || pg.scrub_request.is_some();
         if env.cfg.scrub.auto_repair && !is_recent && !has_scrub {
             pg.scrub_request = Some(Kind { requested: false, ..Kind::REPAIR });
+            self.scrub.after_read_error = Some((now, (4 * pause).min(READ_ERROR_PAUSE_MAX_SECS)));
             self.scrub.next_check = Some(env.now.mono + REQUEST_CHECK_INTERVAL);
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use messages::Body;
 use types::{OpArgs, OsdId, OsdOp, op, osdmap_flag};
 
-use crate::cluster::{Cluster, POOL, get, put, write_at};
+use crate::cluster::{Cluster, POOL, get, put, swap, write_at};
 
 fn settled(osds: i32) -> Cluster {
     let mut c = Cluster::new(osds, osds as u8, 1);
@@ -256,4 +256,90 @@ fn unfound_objects_are_given_up_many_at_a_time() {
     c.settle();
     assert!(c.compare().starts_with("30 objects, identical"), "{}", c.compare());
     assert_eq!(c.pg(primary).unwrap().missing_bytes(), 0);
+}
+
+#[test]
+fn nothing_piles_up_for_an_unreachable_replica() {
+    let mut c = settled(3);
+    c.cut.insert((0, 2));
+    let tid = c.send_op(0, "a", put("x"));
+    c.settle();
+    c.unreachable.insert(2);
+    let queued = c.stuck.len();
+    for _ in 0..100 {
+        c.tick(Duration::from_secs(7));
+        c.settle();
+    }
+    assert_eq!((c.stuck.len(), c.take_reply(tid)), (queued + 1, None));
+    // Its pings may still fail.
+    c.heal();
+    for _ in 0..5 {
+        c.tick(Duration::from_secs(7));
+        c.settle();
+    }
+    assert!(c.take_reply(tid).is_some_and(|reply| reply.starts_with("ok")));
+    let read = c.send_op(0, "a", get());
+    c.settle();
+    assert!(c.take_reply(read).is_some_and(|reply| reply.contains('x')), "{}", c.state());
+}
+
+#[test]
+fn a_write_that_waits_for_space_is_not_carried_out_again_and_again() {
+    let mut c = settled(3);
+    write(&mut c, "a");
+    c.set_space(0, 10 << 20, 1 << 40);
+    let tid = c.send_op(0, "a", swap("x", "y"));
+    c.settle();
+    // From now on it would fail.
+    c.tamper(0, "a", |coll, oid| os::TxOp::Write { coll, oid, off: 0, data: "z".into(), fadvise: 0 });
+    let mut is_answered_after = |secs| {
+        c.next_map(|_, _| ());
+        c.tick(Duration::from_secs(secs));
+        c.with_pg(0, pg::Pg::recheck_space);
+        c.settle();
+        c.take_reply(tid).is_some()
+    };
+    assert_eq!([5, 5, 60].map(&mut is_answered_after), [false, false, true]);
+}
+
+#[test]
+fn trimmed_snapshots_do_not_pile_up_in_the_info_while_another_pg_cannot_trim() {
+    let mut c = settled(3);
+    let purged = |c: &Cluster, osd| c.pg(osd).unwrap().info().purged_snaps.clone();
+    c.make_snap();
+    let removed: types::IntervalSet = (1..=1200).map(|n| (10 + 2 * n, 1)).collect();
+    // Those that come last are reported first, as by the other PGs.
+    for part in [removed.iter().skip(100).collect(), removed.first_n(100)] {
+        c.next_map(|inc, _| drop(inc.new_removed_snaps.insert(POOL, part)));
+        c.settle();
+    }
+    assert_eq!([purged(&c, 0), purged(&c, 2)], [removed.first_n(512), removed.first_n(512)]);
+    c.prune_snaps();
+    c.settle();
+    assert_eq!(purged(&c, 2), removed.iter().skip(512).take(512).collect());
+    c.kill(0);
+    c.mark_dead(&[0]);
+    c.start(&[0]);
+    c.settle();
+    for _ in 0..2 {
+        c.prune_snaps();
+        c.settle();
+    }
+    assert!(c.map().removed_snaps_queue.get(&POOL).is_none_or(|queue| queue.is_empty()));
+}
+
+#[test]
+fn an_object_that_cannot_be_repaired_does_not_keep_its_pg_scrubbing() {
+    let mut c = settled(1);
+    write(&mut c, "a");
+    c.make_unreadable(0, "a");
+    for _ in 0..6 * 60 {
+        c.tick(Duration::from_secs(60));
+        c.send_op(0, "a", get());
+        c.settle();
+        c.tick(Duration::from_secs(1));
+        c.settle();
+    }
+    let scrubs = c.log.iter().filter(|line| line.contains("deep-scrub starts")).count();
+    assert_eq!(scrubs, 5, "in six hours");
 }

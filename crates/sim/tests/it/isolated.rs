@@ -187,3 +187,24 @@ fn an_osd_behind_a_firewall_that_stands_still_while_the_monitor_restarts_is_down
     c.run(12);
     assert_eq!(up_osds(&mut c), 3);
 }
+
+#[test]
+fn osds_that_cannot_reach_each_other_stop_queueing_messages_and_go_on_afterwards() {
+    let mut c = Cluster::new(3, &Plan { osds: 3, clients: 2, model_disks: true, ..Plan::default() });
+    c.wait_up(3);
+    c.create_pool(8);
+    c.wait_clean();
+    c.command(&json!({"prefix": "osd set", "key": "nodown"}));
+    c.load(true);
+    c.run(2);
+    c.world.cut(&[c.osds[2]], &c.osds[..2]);
+    c.run(600);
+    c.load(false);
+    c.world.trace = sim::Trace::keeping(usize::MAX);
+    c.heal();
+    c.run(30);
+    let leases = c.world.trace.lines().filter(|line| line.contains("osd.2: ") && line.contains("MOSDPGLease ")).count();
+    assert!((1..200).contains(&leases), "{leases}");
+    c.more_writes(100);
+    c.settle();
+}

@@ -93,7 +93,7 @@ pub struct Cluster {
     pub net: VecDeque<(OsdId, OsdId, Message)>,
     /// Pairs of OSDs that cannot exchange messages; these are delivered later.
     pub cut: BTreeSet<(OsdId, OsdId)>,
-    stuck: VecDeque<(OsdId, OsdId, Message)>,
+    pub stuck: VecDeque<(OsdId, OsdId, Message)>,
     /// Pairs of OSDs between which messages are lost, although their sessions stay open.
     pub lossy: BTreeSet<(OsdId, OsdId)>,
     /// Types of messages to an OSD that are held back.
@@ -103,6 +103,7 @@ pub struct Cluster {
     pub now: Duration,
     pub cfg: PgConfig,
     clocks: SortedMap<OsdId, ClockDelta>,
+    pub unreachable: SortedSet<OsdId>,
     pub client: Arc<Session>,
     last_tid: u64,
     sent: BTreeMap<u64, MOSDOp>,
@@ -198,6 +199,7 @@ impl Cluster {
             now: Duration::from_secs(1000),
             cfg: PgConfig::new(&config, 1),
             clocks: SortedMap::new(),
+            unreachable: SortedSet::new(),
             client: Arc::new(client::session("allow *")),
             last_tid: 0,
             sent: BTreeMap::new(),
@@ -328,6 +330,7 @@ impl Cluster {
             cfg: &self.cfg,
             failsafe_full,
             clocks: &self.clocks,
+            unreachable: &self.unreachable,
             tokens: &mut tokens,
             tracker: &mut tracker,
             refusals: &mut self.refusals,
