@@ -10,7 +10,7 @@ use types::{EVersion, Epoch, HObject, OsdId, PastIntervals, PgInfo, PgPool, PgQu
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
 use crate::given_up::GivenUp;
-use crate::interval::members;
+use crate::interval::{is_given_up, members};
 use crate::lease::Readable;
 use crate::log_admission::TAKES_REFUSAL;
 use crate::missing::Missing;
@@ -447,8 +447,7 @@ impl Primary {
     pub(crate) fn unfound_are_lost(&self, pg: &PgCopy) -> bool {
         self.peers.might_have_unfound.iter().all(|o| {
             let nothing = self.peers.info.get(o).is_some_and(|i| i.is_empty() || i.dne());
-            let lost = !pg.map.exists(*o) || pg.map.info(*o).lost_at > pg.map.info(*o).up_from;
-            self.peers.missing.contains_key(o) || nothing || lost
+            self.peers.missing.contains_key(o) || nothing || is_given_up(&pg.map, *o)
         })
     }
 

@@ -82,6 +82,7 @@ impl EarlyHistory {
                 history.same_primary_since = map.epoch;
             }
         }
+        self.past.remove_members(|osd| !map.exists(osd));
         self.last = Some((map, now));
     }
 }

@@ -80,6 +80,13 @@ pub fn note_skipped_maps(past: &mut PastIntervals, now: &UpActing, map: &OsdMap)
     past.add_interval(false, &skipped, |_| Epoch::MAX);
 }
 
+/// Whether an OSD's copies are not to be waited for: it was declared lost since it went down, or removed. If it has never been up, it
+/// only has the number of a removed one.
+pub fn is_given_up(map: &OsdMap, osd: OsdId) -> bool {
+    let info = map.info(osd);
+    !map.exists(osd) || info.up_from == 0 || info.lost_at > info.up_from
+}
+
 /// `None` if the OSD does not exist any more.
 fn lost_at(map: &OsdMap, osd: OsdId) -> Option<Epoch> {
     map.exists(osd).then(|| map.info(osd).lost_at)
@@ -119,13 +126,19 @@ impl PriorSet {
                 prior.removed.extend((!map.exists(shard.osd)).then_some(shard.osd));
             }
         }
+        let mut blocked: Vec<&CompactInterval> = Vec::new();
         for interval in past.mayberw_back_to(last_epoch_started) {
-            prior.consider(interval, map, &started);
+            // Further members of an earlier interval are of no use until all those of the later one are lost.
+            let is_superseded = blocked.iter().any(|later| later.acting.is_subset(&interval.acting));
+            if !is_superseded && prior.consider(interval, map, &started) {
+                blocked.push(interval);
+            }
         }
         prior
     }
 
-    fn consider(&mut self, interval: &CompactInterval, map: &OsdMap, started: impl Fn(OsdId) -> Epoch) {
+    /// Returns whether the PG must wait for a member of this interval.
+    fn consider(&mut self, interval: &CompactInterval, map: &OsdMap, started: impl Fn(OsdId) -> Epoch) -> bool {
         let mut survivors = false;
         let mut waiting_for = SortedMap::new();
         for shard in &interval.acting {
@@ -145,10 +158,12 @@ impl PriorSet {
                 }
             }
         }
-        if !survivors && !waiting_for.is_empty() {
+        let is_blocked = !survivors && !waiting_for.is_empty();
+        if is_blocked {
             self.pg_down = true;
             self.blocked_by.extend(waiting_for);
         }
+        is_blocked
     }
 
     /// Whether a new map invalidates what was decided from this set.

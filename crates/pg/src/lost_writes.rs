@@ -56,16 +56,15 @@ impl PgCopy {
     pub(crate) fn report_lost_intervals(&self, env: &mut Env) {
         let started = self.info.last_epoch_started.max(self.info.history.last_epoch_started);
         let is_lost = |osd: OsdId, since: Epoch| !self.map.exists(osd) || self.map.info(osd).lost_at > since;
-        let mut later = self.past.mayberw_back_to(started).filter(|i| i.first > started && !i.acting.is_empty());
+        let mut later = self.past.mayberw_back_to(started).filter(|i| i.first > started);
         let Some(lost) = later.find(|i| i.acting.iter().all(|shard| is_lost(shard.osd, i.first))) else { return };
         let osds: Vec<String> = lost.acting.iter().map(|shard| format!("osd.{}", shard.osd)).collect();
+        // Intervals forget OSDs that are removed.
+        let named = if osds.is_empty() { String::new() } else { format!(" ({})", osds.join(", ")) };
         let text = format!(
-            "pg {} has lost the writes of epochs {} to {}, if it took any: all OSDs that served it then ({}) were removed, declared \
+            "pg {} has lost the writes of epochs {} to {}, if it took any: all OSDs that served it then{named} were removed, declared \
              lost, or started without their copy",
-            self.id.pgid,
-            lost.first,
-            lost.last,
-            osds.join(", ")
+            self.id.pgid, lost.first, lost.last
         );
         env.cluster_log(Level::Error, text);
     }

@@ -8,6 +8,7 @@ use types::{EVersion, HObject, OsdId, PgInfo};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::interval::is_given_up;
 use crate::missing::Missing;
 use crate::missing_loc::has_reached;
 use crate::primary::{Peers, Primary};
@@ -26,10 +27,7 @@ impl Primary {
             (true, _) if self.peers.missing.contains_key(&osd) => false,
             (true, Some(info)) => !info.is_empty() && has_reached(info, version, pg.log.tail),
             (true, None) => !self.peers.purged.contains(&osd),
-            (false, _) => {
-                let info = map.info(osd);
-                map.exists(osd) && info.lost_at <= info.up_from && version.epoch <= info.down_at
-            }
+            (false, _) => !is_given_up(map, osd) && version.epoch <= map.info(osd).down_at,
         };
         self.peers
             .might_have_unfound

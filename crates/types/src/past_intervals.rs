@@ -1,8 +1,8 @@
 //! The intervals since a PG was last clean: which OSDs may have accepted writes, so that peering must ask them.
 //!
 //! An interval is a sequence of OSD maps in which a PG's up and acting sets stay the same. Only intervals in which the
-//! PG may have been active matter. If the members of a later one are a subset of an earlier one's, the earlier one does
-//! not matter either.
+//! PG may have been active matter, and of those with the same members only the last. Unlike in Ceph, a later one with
+//! fewer members does not replace an earlier one: if they are all lost, the others still have its writes.
 
 use std::fmt;
 
@@ -112,19 +112,18 @@ impl PastIntervals {
         }
         // A member whose data was lost in between cannot speak for the older one.
         let last_loss = acting.iter().map(|shard| lost_at(shard.osd)).max().unwrap_or(0);
-        rep.intervals.retain(|older| !acting.is_subset(&older.acting) || last_loss > older.first);
+        rep.intervals.retain(|older| acting != older.acting || last_loss > older.first);
         rep.intervals.push(CompactInterval { first: interval.first, last: interval.last, acting });
     }
 
-    /// Removes OSDs from the intervals, and the intervals that have no others. Returns whether there were any.
+    /// Removes OSDs from the intervals, which can leave some without members. Returns whether there were any.
     pub fn remove_members(&mut self, is_gone: impl Fn(OsdId) -> bool) -> bool {
         let mut changed = false;
-        self.rep.intervals.retain_mut(|interval| {
+        for interval in &mut self.rep.intervals {
             let before = interval.acting.len();
             interval.acting.retain(|shard| !is_gone(shard.osd));
             changed |= interval.acting.len() < before;
-            before == 0 || !interval.acting.is_empty()
-        });
+        }
         changed
     }
 
@@ -256,16 +255,17 @@ mod tests {
     }
 
     #[test]
-    fn a_later_subset_replaces_the_larger_set_and_read_only_intervals_leave_participants_only() {
+    fn only_the_same_members_replace_an_interval_and_read_only_intervals_leave_participants_only() {
         let mut p = PastIntervals::default();
         p.add_interval(false, &interval(10, 20, &[0, 1, 2], true), |_| 0);
         p.add_interval(false, &interval(21, 30, &[1, 2], true), |_| 0);
         p.add_interval(false, &interval(31, 35, &[5], false), |_| 0);
         p.add_interval(false, &interval(36, 50, &[0, 2, CRUSH_ITEM_NONE], true), |_| 0);
+        p.add_interval(false, &interval(51, 60, &[2, 0], true), |_| 0);
         let firsts: Vec<_> = p.intervals().iter().map(|i| i.first).collect();
-        assert_eq!(firsts, [21, 36]);
+        assert_eq!(firsts, [10, 21, 51]);
         assert_eq!(p.all_participants().len(), 4);
-        assert_eq!(p.bounds(), (10, 51));
+        assert_eq!(p.bounds(), (10, 61));
         assert_eq!(p.mayberw_back_to(31).count(), 1);
     }
 

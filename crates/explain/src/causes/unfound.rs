@@ -19,7 +19,7 @@ fn finding(f: &Facts, id: PgId, pg: &PgFacts) -> Finding {
     let query = f.queries.get(&id);
     let candidates = query.map(|q| &q.might_have_unfound[..]).unwrap_or_default();
     // The PG also lists those that were removed or declared lost.
-    let may_return = |osd: &OsdId| f.osds.get(osd).is_some_and(|o| !o.up && o.lost_at <= o.up_from);
+    let may_return = |osd: &OsdId| f.osds.get(osd).is_some_and(|o| !o.up && o.up_from > 0 && o.lost_at <= o.up_from);
     let down: SortedSet<OsdId> = candidates.iter().map(|m| m.osd).filter(may_return).collect();
     let down: Vec<OsdId> = down.into_iter().collect();
     let unqueried = candidates.iter().filter(|m| f.is_up(m.osd) && m.status != "already probed");
@@ -99,6 +99,8 @@ mod tests {
         f.queries.insert(id, Query { might_have_unfound, ..Query::default() });
         let pg = PgFacts { unfound: 1, ..PgFacts::in_state("active+backfill_unfound".to_owned()) };
         let first = |f: &Facts| finding(f, id, &pg).advice[0].command.text.clone();
+        assert_eq!(first(&f), "ceph tell 1.0 salvage", "it has never been up");
+        f.osds.get_mut(&2).unwrap().up_from = 1;
         assert!(first(&f).contains("start"));
         f.osds.get_mut(&2).unwrap().lost_at = u32::MAX;
         assert_eq!(first(&f), "ceph tell 1.0 salvage");

@@ -22,6 +22,7 @@ use super::Step;
 use crate::choose;
 use crate::copy::PgCopy;
 use crate::env::{Env, PgOutput};
+use crate::interval::is_given_up;
 use crate::pg::{LoadError, Pg};
 use crate::primary::Primary;
 use crate::replica::{self, Replica};
@@ -78,9 +79,8 @@ impl Primary {
 
     /// Former members that are down and may have a better copy.
     fn may_come_back(&self, pg: &PgCopy) -> Vec<OsdId> {
-        let is_lost = |osd: OsdId| !pg.map.exists(osd) || pg.map.info(osd).lost_at > pg.map.info(osd).up_from;
         let former = pg.past.all_participants().into_iter().map(|shard| shard.osd);
-        let mut osds: Vec<OsdId> = former.filter(|osd| !pg.map.is_up(*osd) && !is_lost(*osd)).collect();
+        let mut osds: Vec<OsdId> = former.filter(|osd| !pg.map.is_up(*osd) && !is_given_up(&pg.map, *osd)).collect();
         osds.dedup();
         osds
     }

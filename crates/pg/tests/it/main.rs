@@ -472,6 +472,8 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
                 *inc.new_state.entry(osd).or_default() |= types::osd_state::EXISTS;
             });
         }
+        // Gives the number of a removed OSD to one that does not start.
+        ["register", osd] => c.next_map(|inc, _| _ = inc.new_state.insert(num(osd), types::osd_state::EXISTS)),
         [verb @ ("scrub" | "deep-scrub" | "repair")] => {
             c.scrub(verb, 1);
             c.settle();
