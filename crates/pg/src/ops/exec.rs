@@ -149,6 +149,10 @@ impl<'a, 'e> Exec<'a, 'e> {
     /// bring a whiteout back (Ceph: `maybe_create_new_object`).
     pub fn create_object(&mut self) {
         if !self.obs.exists {
+            if self.was_lost() {
+                // Other members may have an unreadable copy.
+                self.push(TxOp::Remove { coll: self.coll(), oid: self.goid.clone() });
+            }
             self.modify = true;
             self.stats.num_objects += 1;
             self.obs.exists = true;

@@ -210,7 +210,7 @@ impl Exec<'_, '_> {
         before != (object_size, write_size, flags)
     }
 
-    /// Whether the object should have existed before this vector, but no member has it.
+    /// Whether the object should have existed before this vector, but no member has a readable copy.
     pub fn was_lost(&self) -> bool {
         !self.before.exists && self.env.availability.loss(self.soid()) == Loss::Total
     }

@@ -104,7 +104,8 @@ impl Primary {
         if push.version.is_zero() && self.push_refused(pg, env, from, &soid) {
             return;
         }
-        let is_bad = push.before_progress.first && self.is_bad_copy(&push);
+        let is_stale = need.is_zero() && !pg.is_acting(from) && pg.is_superseded(&soid, push.version);
+        let is_bad = push.before_progress.first && (is_stale || self.is_bad_copy(&push));
         if soid.is_snap() && self.may_have_old_head(pg, from, &soid) {
             let ours = pg.family(env, &soid);
             // Our head may have been reverted to a time before the clone.
@@ -253,6 +254,11 @@ impl Primary {
 }
 
 impl PgCopy {
+    /// Whether the log shows that this version of an object was deleted or rolled back. A former member may not know that.
+    fn is_superseded(&self, soid: &HObject, version: EVersion) -> bool {
+        self.log.newest(soid).map_or(version > self.log.tail, LogEntry::is_delete)
+    }
+
     pub(crate) fn pull_message(&self, pull: PullOp, max_bytes: u64) -> MOSDPGPull {
         MOSDPGPull {
             from: PgShard::from(self.whoami),

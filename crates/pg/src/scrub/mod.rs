@@ -259,8 +259,10 @@ impl Scrub {
 
     /// An object whose data is all replaced can be repaired again. `after` is its context after the write.
     fn unrecoverable_written(&mut self, entry: &LogEntry, after: Option<&ObjectContext>) {
-        let is_overwritten =
-            after.is_some_and(|c| entry.clean_regions.dirty_data().contains_range(0, c.obs.oi.size.max(1)));
+        let regions = &entry.clean_regions;
+        let is_overwritten = after.is_some_and(|c| {
+            regions.dirty_data().contains_range(0, c.obs.oi.size.max(1)) || c.obs.oi.size == 0 && !regions.clean_omap
+        });
         if entry.is_delete() || entry.is_update() && (entry.prior_version.is_zero() || is_overwritten) {
             self.repairs.set_unrecoverable(&entry.soid, false);
             if after.is_some_and(|c| !c.ssc.clones.is_empty() || c.obs.oi.is_omap()) {
