@@ -173,7 +173,7 @@ impl Mon {
 
     /// A store that is not a member asks to join.
     pub(crate) fn on_join(&mut self, cx: &mut Cx, from: MemberId, name: String, addr: EntityAddr) {
-        if !self.log.is_leading() || self.state.is_new() || self.log.members().contains(from) {
+        if self.state.is_new() || self.log.members().contains(from) {
             return;
         }
         if let Err((why, fatal)) = self.check_join(from, &name, addr) {
@@ -226,11 +226,11 @@ impl Mon {
 
     // --- at the other monitors
 
-    /// If this monitor is not a member, it asks all known monitors to join.
+    /// Unless this monitor is certain to be a member, it asks all known monitors to join.
     pub(crate) fn request_to_join(&mut self, cx: &mut Cx) {
         // The log of a monitor that was removed may not have the removal.
-        let votes = self.log.members().contains(self.log.me()) && self.membership.refused.is_none();
-        if self.dead || votes {
+        let is_accepted = self.log.leader().is_some() && self.membership.refused.is_none();
+        if self.dead || (is_accepted && self.log.members().contains(self.log.me())) {
             return;
         }
         let (name, own) = (self.setup.name.clone(), self.setup.listening.public);

@@ -77,7 +77,7 @@ pub(super) fn run(root: &Root, host: &str, token: &str, addr: Option<&str>) -> R
     let has_monitor = dir.data(&mon).exists();
     reach::check(&mut cluster, &dir.conf()?, &name, addr, has_monitor)?;
     if has_monitor {
-        // Only the leader admits it, which may have joined since an earlier attempt.
+        // The monitors may have changed since an earlier attempt.
         mon_host::update_from(&dir, &mut cluster)?;
         start_monitor(&dir, &mut cluster, &mon)?;
     }

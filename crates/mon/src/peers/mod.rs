@@ -250,6 +250,15 @@ impl Mon {
         denc::to_bytes(&envelope, types::features::ALL)
     }
 
+    /// For a sender that may not know the leader's address. The leader answers it directly.
+    fn relay_to_leader(&mut self, cx: &mut Cx, envelope: &Envelope) {
+        let leader = self.log.leader().filter(|leader| ![self.log.me(), envelope.from].contains(leader));
+        if let Some((rank, addr)) = leader.and_then(|leader| self.address(leader)) {
+            let payload = denc::to_bytes(envelope, types::features::ALL);
+            self.links.send(cx, rank, addr, MMonPeer { payload }.into(), None);
+        }
+    }
+
     /// Whether there is a connection to a member.
     pub(crate) fn is_linked(&self, id: MemberId) -> bool {
         self.address(id).is_some_and(|(_, addr)| matches!(self.links.to.get(&addr), Some(Link::Up { .. })))
@@ -266,9 +275,16 @@ impl Mon {
         }
         let Some(Envelope { fsid, from, at, takes_parts, body }) = self.links.open(conn, m.payload) else { return };
         if fsid != self.setup.fsid {
-            if let PeerMsg::Join { addr, .. } = body {
-                let why = format!("this is a monitor of cluster {}, not of {fsid}", self.setup.fsid);
-                self.send_peer_at(cx, -1, addr, PeerMsg::Refused { why, fatal: true }, None);
+            match body {
+                PeerMsg::Join { addr, .. } => {
+                    let why = format!("this is a monitor of cluster {}, not of {fsid}", self.setup.fsid);
+                    self.send_peer_at(cx, -1, addr, PeerMsg::Refused { why, fatal: true }, None);
+                }
+                // Another address may still lead to the right cluster.
+                PeerMsg::Refused { why, .. } if self.state.is_new() => {
+                    self.on_refused_join(cx, &format!("{at} says: {why}"), false);
+                }
+                _ => {}
             }
             return;
         }
@@ -281,7 +297,8 @@ impl Mon {
             PeerMsg::Raft(_) => {}
             PeerMsg::Request { rid, request } => self.on_leader_request(cx, from, rid, request),
             PeerMsg::Reply { rid, applied, reply } => self.on_leader_reply(cx, rid, applied, reply),
-            PeerMsg::Join { name, addr } => self.on_join(cx, from, name, addr),
+            PeerMsg::Join { name, addr } if self.log.is_leading() => self.on_join(cx, from, name, addr),
+            PeerMsg::Join { .. } => self.relay_to_leader(cx, &Envelope { fsid, from, at, takes_parts, body }),
             PeerMsg::Refused { why, fatal } => self.on_refused_join(cx, &why, fatal),
             PeerMsg::TimeRequest { round } => self.on_time_request(cx, from, round),
             PeerMsg::TimeReply { round, stamp } => self.on_time_reply(cx, from, round, stamp),

@@ -26,8 +26,8 @@ pub fn mon_maker(
     seed: u64,
 ) -> Maker {
     let (options, mons, keyring) = (plan.all_options(), places.to_vec(), keyring.clone());
-    // All that a monitor knows of the others when it joins: their addresses, in any order.
-    let mon_host: Vec<_> = places.iter().rev().map(|(_, addr)| (String::new(), *addr)).collect();
+    // All that a monitor knows of the others when it joins: some of their addresses, in any order.
+    let mon_host: Vec<_> = places.iter().skip(1).rev().map(|(_, addr)| (String::new(), *addr)).collect();
     Box::new(move |listening: &Listening, incarnation| -> Box<dyn Simulated> {
         Box::new(mon::Mon::new(mon::Setup {
             name: mon_name(n),
