@@ -215,10 +215,22 @@ fn brief_text<'a>(pgs: impl Iterator<Item = (&'a PgId, &'a PgStat)>) -> String {
     t.render()
 }
 
-fn pg_dump(id: &PgId, s: &PgStat) -> Dump {
-    let mut d = Dump::obj().with("pgid", *id);
-    d.extend(s.dump());
-    d
+/// While one PG cannot trim, each other one of its pool reports hundreds of ranges of purged snapshots. Unlike in Ceph, a list has
+/// only the first ones of each PG then: all of them would take gigabytes.
+fn pgs_dump<'a>(item: &'static str, pgs: impl Iterator<Item = (&'a PgId, &'a PgStat)> + Clone) -> Dump {
+    const RANGES_MAX: usize = 100_000;
+    let counts = pgs.clone().map(|(_, s)| s.purged_snaps.num_intervals()).filter(|count| *count > 0);
+    let each =
+        if counts.clone().sum::<usize>() > RANGES_MAX { RANGES_MAX.div_ceil(counts.count()) } else { usize::MAX };
+    let dump = |(id, s): (&PgId, &PgStat)| {
+        let mut d = Dump::obj().with("pgid", *id);
+        d.extend(match s.purged_snaps.num_intervals() > each {
+            true => PgStat { purged_snaps: s.purged_snaps.iter().take(each).collect(), ..s.clone() }.dump(),
+            false => s.dump(),
+        });
+        d
+    };
+    Dump::arr(item, pgs.map(dump))
 }
 
 fn brief_dump(id: &PgId, s: &PgStat) -> Dump {
@@ -258,7 +270,7 @@ pub fn pg_dump_tree(pgs: &PgMap, map: &OsdMap, what: &SortedSet<String>) -> Dump
         Dump::arr("pool_stat", pools.iter().rev().map(|(id, p)| pool_dump(*id, num(id), p)))
     };
     let osd_stats = || Dump::arr("osd_stat", pgs.osds.iter().rev().map(|(osd, s)| osd_dump(*osd, s)));
-    let all_pgs = || Dump::arr("pg_stat", pgs.pgs.iter().map(|(id, s)| pg_dump(id, s)));
+    let all_pgs = || pgs_dump("pg_stat", pgs.pgs.iter());
     let delta = || {
         let mut delta = PoolStat::default();
         let (secs, sum) = pgs.delta(None).unwrap_or_default();
@@ -320,9 +332,7 @@ fn pool_statfs(pgs: &PgMap) -> Vec<Dump> {
 
 /// `pg ls…`.
 pub fn ls_tree(chosen: &[(&PgId, &PgStat)]) -> Dump {
-    Dump::obj()
-        .with("pg_ready", true)
-        .with("pg_stats", Dump::arr("pg_stat", chosen.iter().map(|(id, s)| pg_dump(id, s))))
+    Dump::obj().with("pg_ready", true).with("pg_stats", pgs_dump("pg_stat", chosen.iter().copied()))
 }
 
 pub fn ls_text(now: Now, chosen: &[(&PgId, &PgStat)]) -> String {
@@ -387,8 +397,7 @@ pub fn stuck<'a>(pgs: &'a PgMap, kinds: &[String], older_than: u32, now: Now) ->
 }
 
 pub fn stuck_tree(chosen: &[(&PgId, &PgStat)]) -> Dump {
-    let list = chosen.iter().map(|(id, s)| pg_dump(id, s));
-    Dump::obj().with("pg_ready", true).with("stuck_pg_stats", Dump::arr("pg", list))
+    Dump::obj().with("pg_ready", true).with("stuck_pg_stats", pgs_dump("pg", chosen.iter().copied()))
 }
 
 pub fn stuck_text(chosen: &[(&PgId, &PgStat)]) -> String {
@@ -517,4 +526,17 @@ pub fn pool_stats_text(pgs: &PgMap, map: &OsdMap, pool: Option<PoolId>) -> Strin
         let _ = writeln!(out, "{}\n", lines.join("\n"));
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_many_pgs_has_only_their_first_purged_snapshots() {
+        let stat = PgStat { purged_snaps: (0..512).map(|n| (2 * n, 1)).collect(), ..PgStat::default() };
+        let id = PgId::new(1, 0);
+        let ranges = |pgs| ls_tree(&vec![(&id, &stat); pgs]).to_json().matches("\"length\"").count();
+        assert_eq!([ranges(10), ranges(1000)], [5120, 100_000]);
+    }
 }

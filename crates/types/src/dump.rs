@@ -335,7 +335,12 @@ pub fn general_float(v: f64, digits: usize) -> String {
         let sign = if exponent < 0 { '-' } else { '+' };
         return format!("{}e{sign}{:02}", trim(mantissa), exponent.abs());
     }
-    trim(&format!("{v:.*}", (digits as i32 - 1 - exponent).max(0) as usize))
+    // The digits are known, and formatting them again would take as long.
+    let (sign, figures) = (if v < 0.0 { "-" } else { "" }, mantissa.replace(['-', '.'], ""));
+    trim(&match usize::try_from(exponent) {
+        Ok(last_whole) => [sign, &figures[..=last_whole], ".", &figures[last_whole + 1..]].concat(),
+        Err(_) => [sign, &"0.000"[..=exponent.unsigned_abs() as usize], &figures].concat(),
+    })
 }
 
 macro_rules! from {
@@ -397,6 +402,9 @@ mod tests {
             (4.743_258_158_365_886, "4.7432581583658857"),
             (0.005889892578125, "0.005889892578125"),
             (1.0, "1"),
+            (-1200.0, "-1200"),
+            (1e16, "10000000000000000"),
+            (-0.000_25, "-0.00025000000000000001"),
             (0.0, "0"),
             (1e20, "1e+20"),
             (0.1, "0.10000000000000001"),

@@ -132,10 +132,17 @@ impl IntervalSet {
     }
 
     pub fn intersection_of(&mut self, other: &Self) {
-        let mut out = Vec::new();
+        if self == other {
+            return;
+        }
+        let (mut out, mut rest) = (Vec::new(), &other.0[..]);
         for (s, l) in self.iter() {
+            let is_before = |(os, ol): &(u64, u64)| os + ol <= s;
+            // Similar sets need no search.
+            let near = rest.iter().take(4).position(|interval| !is_before(interval));
+            rest = &rest[near.unwrap_or_else(|| rest.partition_point(is_before))..];
             // No two of these touch each other, because no two intervals of either set do.
-            for (os, ol) in &other.0[other.overlapping(s, s + l)] {
+            for (os, ol) in rest.iter().take_while(|(os, _)| *os < s + l) {
                 let from = s.max(*os);
                 out.push((from, (s + l).min(os + ol) - from));
             }
