@@ -116,6 +116,11 @@ impl ObjectOp {
         self.push(OsdOp::extent(op::READ, offset, length, Bytes::new()))
     }
 
+    /// Fails with `MAX_ERRNO` plus the offset of the first difference.
+    pub fn cmpext(self, offset: u64, data: Bytes) -> Self {
+        self.push(OsdOp::extent(op::CMPEXT, offset, data.len() as u64, data))
+    }
+
     pub fn stat(self) -> Self {
         self.plain(op::STAT, Bytes::new())
     }

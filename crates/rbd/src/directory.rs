@@ -6,7 +6,7 @@ pub use cls::rbd::trash::source;
 pub(crate) use cls::rbd::trash::state;
 use denc::{ByteStr, to_bytes};
 use sorted::SortedMap;
-use types::errno::{EEXIST, ENOENT, ENOSYS};
+use types::errno::{EEXIST, ENOENT, ENOSYS, MAX_ERRNO};
 
 use crate::cluster::{Errno, Pool, Result, decoded};
 
@@ -140,8 +140,10 @@ pub(crate) fn add_again(pool: &Pool, name: &str, id: &str) -> Result<()> {
 }
 
 pub(crate) fn remove(pool: &Pool, name: &str, id: &str) -> Result<()> {
-    let missing_is_fine = |errno: Errno| if errno == ENOENT { Ok(()) } else { Err(errno) };
-    pool.run(pool.object(id_object(name)).remove()).map(drop).or_else(missing_is_fine)?;
+    let missing_is_fine = |errno: Errno| if errno == ENOENT || errno >= MAX_ERRNO { Ok(()) } else { Err(errno) };
+    // Another client may have removed the image, and a new one may have its name.
+    let remove = pool.object(id_object(name)).cmpext(0, to_bytes(id, 0)).remove();
+    pool.run(remove).map(drop).or_else(missing_is_fine)?;
     pool.change(DIRECTORY, "dir_remove_image", &names(name, id)).or_else(missing_is_fine)
 }
 

@@ -237,6 +237,8 @@ impl Stored {
                 return Ok(Bytes::copy_from_slice(&data[from..to]));
             }
             op::STAT => return self.at(what.snap).map(|_| Bytes::new()).ok_or(ENOENT),
+            op::CMPEXT if self.head.data.get(offset..).is_some_and(|data| data.starts_with(&o.indata)) => {}
+            op::CMPEXT => return Err(types::errno::MAX_ERRNO),
             op::CREATE if self.head.exists && o.flags & op_flag::EXCL != 0 => return Err(EEXIST),
             op::CREATE => self.head.exists = true,
             op::WRITE => self.write(offset, &o.indata),

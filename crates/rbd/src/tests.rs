@@ -426,6 +426,16 @@ fn the_id_of_an_image_in_the_trash_is_not_reused() {
     assert_eq!(contents(&Image::open_id(&fake.pool(10), &id).expect("still there"))[..4], *b"data");
 }
 
+#[test]
+fn a_late_removal_leaves_a_new_image_its_name() {
+    let pool = Arc::new(Fake::default()).pool(10);
+    let old = create(&pool, "disk", OBJECT, &small()).expect("created");
+    directory::remove(&pool, "disk", &old).expect("without a name");
+    let new = create(&pool, "disk", OBJECT, &small()).expect("created");
+    assert_eq!(directory::remove(&pool, "disk", &old), Ok(()));
+    assert_eq!(directory::id_of(&pool, "disk"), Ok(new));
+}
+
 /// Moves an image to the trash, as `rbd trash mv` does.
 fn move_to_trash(pool: &Pool, name: &str, deferment_end_time: UTime) {
     let id = directory::id_of(pool, name).expect("it exists");
