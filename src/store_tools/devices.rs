@@ -27,8 +27,7 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
     }
     // After a boot, a link may lead to the disk of another OSD.
     let uuid = std::fs::read_to_string(osd.join("uuid")).unwrap_or_default();
-    let is_its = |found: &store::Identity| found.uuid.to_string() == uuid.trim();
-    let linked = |link| Some((link, store::identify(&osd.join(link)).filter(is_its)?));
+    let linked = |link| Some((link, holds(&osd.join(link), &uuid)?));
     if let Some((link, found)) = [Role::Block.link(), cli::disk::LAST_BLOCK].into_iter().find_map(linked) {
         bail!(
             "{0}/{link} leads to {found}; nothing was changed; if no PG needs its data, erase its devices with `spirula store \
@@ -39,12 +38,22 @@ pub fn mkfs(osd: &Path, devices: &DevicePaths) -> Result<i32> {
     let is_new = !osd.exists();
     let made = mkfs_for(&cluster, &osd, id, devices);
     if made.is_err() && is_new {
+        // The next attempt has another UUID, and would take these for the devices of another store.
+        let uuid = std::fs::read_to_string(osd.join("uuid")).unwrap_or_default();
+        for device in Role::ALL.map(|role| osd.join(role.link())).iter().filter(|link| holds(link, &uuid).is_some()) {
+            let _ = store::wipe(device);
+        }
         // `spirula up` would start an OSD there.
         let _ = std::fs::remove_dir_all(&osd);
     }
     made.with_context(|| format!("cannot create a store for {daemon}"))?;
     cli::say!("{daemon} has an empty store on {}; `spirula start {daemon} --dir {cluster}`", devices.block.display());
     Ok(0)
+}
+
+/// What a device has of the store with this UUID.
+fn holds(device: &Path, uuid: &str) -> Option<store::Identity> {
+    store::identify(device).filter(|found| found.uuid.to_string() == uuid.trim())
 }
 
 fn mkfs_for(cluster: &ClusterDir, osd: &Path, id: i32, devices: &DevicePaths) -> Result<()> {

@@ -222,6 +222,11 @@ def the_latest_writes_are_not_given_up(d: Deployment) -> None:
     until("an object is unfound", lambda: pgs()[0]["stat_sum"]["num_objects_unfound"])
     line = with_latest.refused("disk", "replace", f"osd.{latest}", d.disk(with_latest, "/dev/sde"))
     assert f"PG {pg['pgid']} may have its latest writes only there" in line and "nothing was changed" in line, line
+    d.client.ok("ceph", "osd", "out", str(latest))
+    until("another OSD has its place", lambda: len(pgs()[0]["acting"]) == 2 and "active" in pgs()[0]["state"])
+    line = with_latest.refused("disk", "replace", f"osd.{latest}", d.disk(with_latest, "/dev/sde"))
+    assert f"PG {pg['pgid']} may have its latest writes only there" in line, line
+    d.client.ok("ceph", "osd", "in", str(latest))
     d.client.ok("ceph", "osd", "unset", "norecover")
     with_latest.spirula("start", f"osd.{latest}")
     d.wait_clean()

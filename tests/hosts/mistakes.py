@@ -47,7 +47,10 @@ def the_last_copy_on_a_purged_osd_is_not_erased(d: Deployment) -> None:
     place = host.ok("readlink", "-f", f"/var/lib/ceph/osd/ceph-{osd}" + ("/block" if d.net.disks else "")).strip()
     until("it is the only one", lambda: d.ceph("pg", "ls-by-pool", "single")["pg_stats"][0]["acting"] == [osd])
     host.spirula("stop", f"osd.{osd}")
+    waiting = host.start(host.network.program, "disk", "rm", f"osd.{osd}")
+    until("it is being drained", lambda: any(n["id"] == osd and not n["crush_weight"] for n in d.ceph("osd", "tree")["nodes"]))
     d.client.ok("ceph", "osd", "purge", str(osd), "--force")
+    assert waiting.wait() == 1
     line = host.refused("disk", "rm", f"osd.{osd}")
     assert "may need its data" in line, line
     host.spirula("disk", "add", place)

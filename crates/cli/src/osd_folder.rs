@@ -52,6 +52,7 @@ pub fn uuid(dir: &ClusterDir, osd: i32) -> Result<Uuid> {
     if entries.count() == 0 {
         bail!("{} is empty: mount the OSD's disk, or restore the folder; {}", data.display(), replace_osd(dir, osd));
     }
+    check_none_hidden(&data)?;
     let store = store_of(&data);
     let superblock = match Superblock::read(&store) {
         Ok(superblock) => Some(superblock),
@@ -71,6 +72,18 @@ pub fn uuid(dir: &ClusterDir, osd: i32) -> Result<Uuid> {
         (Err(e), None) => bail!("cannot read {} ({e}): restore it; {}", file.display(), replace_osd(dir, osd)),
         (Ok(Err(_)), None) => bail!("{} contains no UUID: restore it; {}", file.display(), replace_osd(dir, osd)),
     }
+}
+
+/// A `store mkfs` that failed leaves links, which hide the old store when that is moved back.
+fn check_none_hidden(data: &Path) -> Result<()> {
+    let is_empty = || store::contents(&data.join(Role::Block.link())).is_ok_and(|found| found.may_be_unfinished());
+    if store::is_linked(data) && data.join("store/superblock").exists() && is_empty() {
+        bail!(
+            "{0}/block leads to a device without a store, but {0}/store has one: to use that, delete the links {0}/block*",
+            data.display()
+        );
+    }
+    Ok(())
 }
 
 /// Checks that a store belongs to this daemon of this cluster.
@@ -300,6 +313,20 @@ mod tests {
         let moved = check_mounted(&data).is_ok();
         std::fs::remove_dir_all(&data).unwrap();
         assert_eq!([mounted, missing, moved], [true, false, true]);
+    }
+
+    #[test]
+    fn a_store_that_a_link_to_an_empty_device_hides_is_named() {
+        let root = std::env::temp_dir().join(format!("spirula-hidden-{}", std::process::id()));
+        let dir = ClusterDir::new(&root).unwrap();
+        let data = dir.make_data(&Daemon::Osd(3)).unwrap();
+        std::fs::create_dir(data.join("store")).unwrap();
+        std::fs::write(data.join("store/superblock"), "").unwrap();
+        std::fs::File::create(root.join("disk")).unwrap().set_len(64 << 20).unwrap();
+        std::os::unix::fs::symlink(root.join("disk"), data.join("block")).unwrap();
+        let said = uuid(&dir, 3).unwrap_err().to_string();
+        std::fs::remove_dir_all(&root).unwrap();
+        assert!(said.contains("store has one"), "{said}");
     }
 
     #[test]

@@ -11,6 +11,16 @@ use crate::{Bucket, CrushError, CrushMap};
 /// `type=name` pairs that describe where an item is.
 pub type Location = SortedMap<String, String>;
 
+/// The location of an OSD on `host` whose option `crush_location` is `configured`.
+pub fn location_of_osd(configured: &str, host: &str) -> Location {
+    let named = configured.split([' ', ',', ';', '\t']).filter_map(|word| word.split_once('='));
+    let mut place = Location::new();
+    for (kind, name) in [("root", "default"), ("host", host)].into_iter().chain(named) {
+        place.insert(kind.trim().to_owned(), name.trim().to_owned());
+    }
+    place
+}
+
 type Result<T> = std::result::Result<T, CrushError>;
 
 /// Whether operators may use this name (Ceph: `is_valid_crush_name`). `~` is reserved for shadow buckets.

@@ -32,7 +32,7 @@ mod validate;
 mod weigh;
 mod weight_set;
 
-pub use edit::{Location, is_valid_name};
+pub use edit::{Location, is_valid_name, location_of_osd};
 pub use error::CrushError;
 pub use map::{Bucket, BucketAlg, ChooseArg, ChooseArgs, CrushMap, Rule, RuleKind, Step, StepOp, Weights};
 pub use mapper::Workspace;

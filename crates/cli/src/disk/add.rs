@@ -85,7 +85,7 @@ pub(super) fn make(dir: &ClusterDir, cluster: &mut Cluster, new: &Prepared, numb
         }
     }
     keyrings::make_for_osd(dir, id)?;
-    move_here(cluster, id, dir.conf()?.get(&osd.to_string(), "crush_location").is_some())?;
+    move_here(cluster, id, dir.conf()?.get(&osd.to_string(), "crush_location"))?;
     service::start(dir, &osd)?;
     wait::until(Some(UP_TIMEOUT), || Ok((!is_up(cluster, id)?).then(|| format!("{osd} is not up yet"))))?;
     Ok(id)
@@ -168,19 +168,24 @@ pub(super) fn other_host_in(found: &Value) -> Option<String> {
     found["host"].as_str().filter(|host| !host.is_empty() && *host != tools::hostname()).map(str::to_owned)
 }
 
-/// An OSD whose disk comes from another host belongs to this one from now on, unless `ceph.conf` places it elsewhere.
-fn move_here(cluster: &mut Cluster, id: i32, has_own_location: bool) -> Result<()> {
-    let place: Value = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
-    let Some(old) = place["crush_location"]["host"].as_str() else { return Ok(()) };
-    let here = tools::hostname();
-    if old != here && !has_own_location {
-        let args = [format!("host={here}"), "root=default".to_owned()];
-        // The weight is that of the old place.
-        cluster
-            .ask(&json!({"prefix": "osd crush create-or-move", "id": id.to_string(), "weight": 1.0, "args": args}))?;
-        say!("osd.{id} has moved here from host {old}");
-    }
+/// An OSD whose disk comes from another host belongs to this one from now on.
+fn move_here(cluster: &mut Cluster, id: i32, configured: Option<&str>) -> Result<()> {
+    let found = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
+    let Some((old, args)) = move_for(&found, configured, &tools::hostname()) else { return Ok(()) };
+    // The weight is that of the old place.
+    cluster.ask(&json!({"prefix": "osd crush create-or-move", "id": id.to_string(), "weight": 1.0, "args": args}))?;
+    say!("osd.{id} has moved here from host {old}");
     Ok(())
+}
+
+/// The old bucket and the new location of an OSD that must move, given `osd find` and `crush_location`.
+fn move_for<'a>(found: &'a Value, configured: Option<&str>, here: &str) -> Option<(&'a str, Vec<String>)> {
+    let old = found["crush_location"]["host"].as_str()?;
+    let place = crush::location_of_osd(configured.unwrap_or_default(), here);
+    // Then an operator has put it where it is.
+    let has_stayed = configured.is_some() && found["host"] == here;
+    let args = place.iter().map(|(kind, name)| format!("{kind}={name}"));
+    (place["host"] != old && !has_stayed).then(|| (old, args.collect()))
 }
 
 #[cfg(test)]
@@ -208,6 +213,19 @@ mod tests {
         assert_eq!(with_data[0], Ok(true));
         assert!(with_data[1].as_ref().is_err_and(|why| why.contains("contains the data of the old osd.3")));
         assert_eq!(found, (Ok(true), Ok(false), false));
+    }
+
+    #[test]
+    fn an_osd_from_another_host_moves_to_the_configured_location() {
+        let moved = |ran_on: Option<&str>, configured| {
+            let found = json!({"host": ran_on, "crush_location": {"host": "a"}});
+            move_for(&found, configured, "b").map(|(_, args)| args.join(" "))
+        };
+        assert_eq!(moved(Some("a"), None).as_deref(), Some("host=b root=default"));
+        for ran_on in [Some("a"), None] {
+            assert_eq!(moved(ran_on, Some("rack=r2")).as_deref(), Some("host=b rack=r2 root=default"));
+        }
+        assert_eq!([moved(Some("b"), Some("rack=r2")), moved(Some("a"), Some("host=a"))], [None, None]);
     }
 
     #[test]

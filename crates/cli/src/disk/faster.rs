@@ -11,7 +11,7 @@ use store::{Identity, Role};
 use types::error_chain;
 
 use super::scan;
-use crate::dir::{ClusterDir, Daemon, is_same};
+use crate::dir::{ClusterDir, Daemon, is_same, write_file};
 use crate::osd_folder::written_uuid;
 
 /// What the user gives.
@@ -93,18 +93,63 @@ fn is_of(found: &Identity, dir: &ClusterDir, osd: Option<i32>) -> bool {
         && osd.is_some_and(|osd| is("daemon", &format!("osd.{osd}")))
 }
 
+/// The devices that have the log or the metadata of any store of this OSD.
+fn of_osd(dir: &ClusterDir, osd: i32) -> Faster {
+    let is_its = |device: PathBuf| {
+        let found = store::identify(&device).filter(|found| is_of(found, dir, Some(osd)))?;
+        Some((found.role, device))
+    };
+    scan::devices().into_iter().filter_map(is_its).collect()
+}
+
+/// A file that names the devices which a replacement does not take over. Its repetition must not erase them: the old disk may
+/// be the last copy of a PG, and the OSD's folder no longer tells.
+pub(super) struct Spared(PathBuf);
+
+impl Spared {
+    pub fn of(dir: &ClusterDir, osd: i32) -> Self {
+        Self(dir.state_file(&format!("spared-osd.{osd}")))
+    }
+
+    /// Records all devices of the OSD except for the `new` ones.
+    pub fn record(&self, dir: &ClusterDir, osd: i32, new: &Faster) -> Result<()> {
+        let mut others = of_osd(dir, osd);
+        others.retain(|(_, device)| !new.iter().any(|(_, new)| is_same(device, new)));
+        self.write(&others)
+    }
+
+    fn write(&self, devices: &Faster) -> Result<()> {
+        write_file(&self.0, &devices.iter().filter_map(|(_, device)| Self::line(device)).collect::<String>())
+    }
+
+    /// Devices may have other names after a boot.
+    fn line(device: &Path) -> Option<String> {
+        store::identify(device).map(|found| format!("{} {}\n", found.uuid, found.role.link()))
+    }
+
+    /// Those that the OSD still uses stay: the replacement was abandoned before it had changed anything.
+    fn leave_out(&self, data: &Path, found: &mut Faster) {
+        let spared = fs::read_to_string(&self.0).unwrap_or_default();
+        let is_used = |role: Role, device: &Path| store::is_linked(data) && is_same(device, &data.join(role.link()));
+        found.retain(|(role, device)| {
+            is_used(*role, device) || Self::line(device).is_none_or(|line| !spared.contains(&line))
+        });
+    }
+
+    pub fn remove(self) {
+        let _ = fs::remove_file(self.0);
+    }
+}
+
 /// Those that an OSD had before its disk was replaced. They are of no use without that. `is_unfinished`: the replacement was
 /// interrupted, perhaps after it had erased them. The `unwanted` kinds are left out.
 ///
 /// # Errors
 /// If there are several for one purpose.
 pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool, unwanted: &[Role]) -> Result<Faster> {
-    let is_its = |device: PathBuf| {
-        let found = store::identify(&device).filter(|found| is_of(found, dir, Some(osd)))?;
-        Some((found.role, device))
-    };
-    let mut found: Faster = scan::devices().into_iter().filter_map(is_its).collect();
+    let mut found = of_osd(dir, osd);
     let data = dir.data(&Daemon::Osd(osd));
+    Spared::of(dir, osd).leave_out(&data, &mut found);
     if is_unfinished {
         found.extend(erased(&data));
     }
@@ -234,6 +279,29 @@ mod tests {
         });
         let _ = fs::remove_dir_all(&lab);
         assert_eq!(used, [Some(1), Some(0)]);
+    }
+
+    #[test]
+    fn a_device_that_an_interrupted_replacement_has_spared_is_not_taken_over() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-spared-{}", std::process::id()));
+        let data = lab.join("osd");
+        fs::create_dir_all(&data).expect("a temporary folder");
+        let [block, db, wal] = ["disk", "db", "wal"].map(|name| {
+            fs::File::create(lab.join(name)).and_then(|file| file.set_len(100 << 20)).expect("there is space");
+            lab.join(name)
+        });
+        let all: Faster = vec![(Role::Db, db.clone()), (Role::Wal, wal.clone())];
+        let devices = store::DevicePaths { block, db: Some(db), wal: Some(wal) };
+        store::Store::mkfs_on(&devices, &data, types::Uuid::from_random([1; 16]), [].into(), true)
+            .expect("they are empty");
+        let spared = Spared(lab.join("spared"));
+        spared.write(&all[..1].to_vec()).expect("there is space");
+        let (mut before, mut after) = (all.clone(), all.clone());
+        spared.leave_out(&data, &mut before);
+        fs::remove_dir_all(&data).expect("it is there");
+        spared.leave_out(&data, &mut after);
+        let _ = fs::remove_dir_all(&lab);
+        assert_eq!([&before[..], &after[..]], [&all[..], &all[1..]]);
     }
 
     #[test]

@@ -50,6 +50,10 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     let _lock = lock::take(dir, "disk-rm")?;
     // Once it is down, the manager would call that safe only if all PGs of the cluster are clean.
     let skips_check = force || wait::unsafe_to_destroy(&mut cluster, &[id.into()])?.is_none();
+    if !force {
+        // A purge ends the wait for the drain, too.
+        check_if_forgotten(dir, &mut cluster, id)?;
+    }
     interrupt::check()?;
     service::remove(dir, &daemon)?;
     if interrupt::is_interrupted() {

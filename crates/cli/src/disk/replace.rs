@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use store::Role;
 
 use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data, unless_absent};
-use super::faster::{self, Faster};
+use super::faster::{self, Faster, Spared};
 use super::place::{Place, is_unfinished};
 use super::remove::{check_detachable, check_folder, detach};
 use crate::dir::{ClusterDir, Daemon};
@@ -85,6 +85,7 @@ fn replace_in_turn(
         bail!("{place} was being added as osd.{other}: `spirula disk add {place}` completes that; nothing was changed");
     }
     let known = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
+    let spared = Spared::of(dir, id);
     if known["osd_fsid"] != new.uuid.as_str() {
         if !force && let Some(host) = moved_to(dir, &mut cluster, id)? {
             bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
@@ -96,6 +97,7 @@ fn replace_in_turn(
         let weight = weight_for(&mut cluster, id, new.size(dir)?)?;
         let pgs = if is_up(&mut cluster, id)? { wait::pgs_on(&mut cluster, id.into())? } else { BTreeSet::new() };
         interrupt::check()?;
+        spared.record(dir, id, &new.faster)?;
         service::stop(dir, osd)?;
         cluster.ask(&json!({"prefix": "osd down", "ids": [id.to_string()]}))?;
         let why = if force { Ok(None) } else { missed(&mut cluster, id, &pgs) };
@@ -119,6 +121,7 @@ fn replace_in_turn(
     // From now on, the cluster knows what is missing.
     drop(turn);
     make(dir, &mut cluster, &new, Some(id))?;
+    spared.remove();
     say!("{osd} runs on {place}; `ceph -s` shows how its data comes back");
     Ok(())
 }
@@ -163,13 +166,30 @@ fn objection(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
         std::thread::sleep(Duration::from_millis(500));
     }
     // PGs name the OSDs that they wait for only when these are down, and may do so too late for the check after the stop.
-    if is_up(cluster, id)? {
+    let is_running = is_up(cluster, id)?;
+    if is_running {
         let inactive = cluster.json(json!({"prefix": "pg ls", "states": ["down", "incomplete"]}))?;
         if let Some(pg) = inactive["pg_stats"][0]["pgid"].as_str() {
             return Ok(Some(format!("PG {pg} is not active, and osd.{id} may have a copy that it needs")));
         }
     }
+    let inconsistent = cluster.json(json!({"prefix": "pg ls", "states": ["inconsistent"]}))?;
+    if let Some(pg) = with_copy_on(&inconsistent, id, is_running) {
+        let first = if is_running { "" } else { "start it if its disk works, and " };
+        return Ok(Some(format!(
+            "PG {pg} is inconsistent, and osd.{id} may have the only good copy: {first}run `ceph pg repair {pg}`"
+        )));
+    }
     needed_by(cluster, id)
+}
+
+/// The first PG in an answer to `pg ls` that may have a copy on an OSD. PGs do not name one that is down.
+fn with_copy_on(answer: &Value, id: i32, is_running: bool) -> Option<&str> {
+    let may_have = |pg: &&Value| match is_running {
+        true => pg["acting"].as_array().is_some_and(|osds| osds.contains(&id.into())),
+        false => pg["state"].as_str().is_some_and(|all| all.split('+').any(|state| state == "degraded")),
+    };
+    answer["pg_stats"].as_array()?.iter().find(may_have)?["pgid"].as_str()
 }
 
 /// Why the data of an OSD that is down may still be needed: PGs wait for it, because only it may have their latest writes.
@@ -184,8 +204,9 @@ fn needed_by(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
     for state in ["down", "incomplete"] {
         pgs.extend(blocked_by(&cluster.json(json!({"prefix": "pg ls", "states": [state]}))?, id));
     }
-    let degraded = cluster.json(json!({"prefix": "pg ls", "states": ["degraded"]}))?;
-    pgs.extend(search_there(cluster, &degraded, id));
+    // One that lacks only unfound objects is not `degraded` while it is `recovering`.
+    let all = cluster.json(json!({"prefix": "pg ls"}))?;
+    pgs.extend(search_there(cluster, &all, id));
     let Some(first) = pgs.first() else { return Ok(None) };
     let others = if pgs.len() > 1 { format!(" and {} more", pgs.len() - 1) } else { String::new() };
     Ok(Some(format!("PG {first}{others} may have its latest writes only there: start osd.{id} if its disk works")))
@@ -278,6 +299,16 @@ mod tests {
         ]});
         assert_eq!([1, 2, 3].map(|osd| may_be_on(&answer, osd)), [false, true, false]);
         assert!(may_be_on(&json!({"available_might_have_unfound": false}), 3), "nobody knows");
+    }
+
+    #[test]
+    fn an_osd_that_is_down_may_have_a_copy_of_any_degraded_pg() {
+        let answer = json!({"pg_stats": [
+            {"pgid": "1.0", "acting": [0, 1], "state": "active+clean+inconsistent"},
+            {"pgid": "1.1", "acting": [1], "state": "active+undersized+degraded+inconsistent"},
+        ]});
+        let found = [(0, true), (2, true), (2, false)].map(|(osd, is_running)| with_copy_on(&answer, osd, is_running));
+        assert_eq!(found, [Some("1.0"), None, Some("1.1")]);
     }
 
     #[test]

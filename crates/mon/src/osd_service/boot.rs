@@ -257,13 +257,8 @@ impl Mon {
     /// otherwise.
     fn crush_location(&self, metadata: &SortedMap<String, String>) -> SortedMap<String, String> {
         let host = metadata.get("hostname").cloned().unwrap_or_else(|| self.setup.hostname.clone());
-        let host = if host.is_empty() { "localhost".to_owned() } else { host };
-        let mut place: SortedMap<String, String> = [("root".to_owned(), "default".to_owned())].into();
         let words = metadata.get("crush_location").map(String::as_str).unwrap_or_default();
-        let named = words.split([' ', ',', ';', '\t']).filter_map(|word| word.split_once('='));
-        place.extend(named.map(|(kind, name)| (kind.trim().to_owned(), name.trim().to_owned())));
-        place.entry("host".to_owned()).or_insert(host);
-        place
+        crush::location_of_osd(words, if host.is_empty() { "localhost" } else { &host })
     }
 
     fn initial_weight(&self, osd: OsdId, metadata: &SortedMap<String, String>) -> f64 {

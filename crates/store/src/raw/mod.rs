@@ -153,7 +153,7 @@ impl Disks {
 
     /// Refuses devices that are too small or hold anything, except for what an interrupted attempt to create the same
     /// store left behind on the devices that it had `begun` with.
-    fn check_unused(&self, uuid: Uuid, was_interrupted: bool, begun: &[Role]) -> Result<(), DeviceError> {
+    fn check_unused(&self, uuid: Uuid, begun: &[Role]) -> Result<(), DeviceError> {
         for (role, name, device) in &self.0 {
             let (device_name, size) = (name.clone(), device.len());
             if size < SIZE_MIN {
@@ -163,9 +163,9 @@ impl Disks {
                 contents::of(&**device).map_err(|source| DeviceError::Io { device: name.clone(), source })?;
             match &contents {
                 Contents::Nothing => {}
-                Contents::DataAtEnd if was_interrupted && begun.contains(role) => {}
+                Contents::DataAtEnd if begun.contains(role) => {}
                 Contents::Store(old)
-                    if was_interrupted && *role != Role::Block && (old.uuid, old.role) == (uuid, *role) => {}
+                    if begun.contains(role) && *role != Role::Block && (old.uuid, old.role) == (uuid, *role) => {}
                 _ => return Err(DeviceError::Occupied { device: device_name, contents }),
             }
         }
@@ -436,8 +436,8 @@ pub fn mkfs(
     // The superblock of the main device is written last. If that device is only missing, the others hold data.
     let main = linked(dir).into_iter().find(|(role, _)| *role == Role::Block);
     let was_interrupted = main.is_some_and(|(_, path)| contents(&path).is_ok_and(|found| found.may_be_unfinished()));
-    let begun = paths.all().filter(|(role, path)| real(path) == real(&dir.join(role.link())));
-    disks.check_unused(uuid, was_interrupted, &begun.map(|(role, _)| role).collect::<Vec<_>>())?;
+    let begun = paths.all().filter(|(role, path)| was_interrupted && real(path) == real(&dir.join(role.link())));
+    disks.check_unused(uuid, &begun.map(|(role, _)| role).collect::<Vec<_>>())?;
     if let Some((_, path)) = paths.all().find(|(_, path)| !disk::partitions(path).is_empty()) {
         return Err(DeviceError::Partitioned(path.display().to_string()).into());
     }

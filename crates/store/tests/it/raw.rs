@@ -347,6 +347,17 @@ fn mkfs_takes_data_at_the_end_only_of_the_device_that_it_had_begun_with() {
 }
 
 #[test]
+fn an_interrupted_mkfs_is_no_reason_to_overwrite_the_metadata_of_an_earlier_store() {
+    let lab = Lab::new("earlier");
+    let [old, db, new] = ["old", "db", "new"].map(|name| lab.device(name, 64 * MIB));
+    let dir = lab.mkfs("osd.1", &DevicePaths { db: Some(db.clone()), ..on(old) }).unwrap();
+    ["block", "block.db"].iter().for_each(|link| fs::remove_file(dir.join(link)).unwrap());
+    std::os::unix::fs::symlink(&new, dir.join("block")).unwrap();
+    let refused = lab.mkfs("osd.1", &DevicePaths { db: Some(db), ..on(new) }).unwrap_err();
+    assert!(refused.contains("of osd.1"), "{refused}");
+}
+
+#[test]
 fn a_store_uses_all_of_a_device_that_became_larger() {
     let lab = Lab::new("grow");
     let dir = lab.store("osd.1");
