@@ -9,6 +9,7 @@
 //!
 //! If a disk fails meanwhile, it continues without that OSD (`disks.rs`).
 
+mod conversions;
 mod disks;
 mod plan;
 mod program;
@@ -68,6 +69,9 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
     };
     let plan = Plan::make(dir, disks)?;
     plan.print(dir);
+    if plan.restart.is_empty() && !args.dry_run {
+        conversions::forget(dir);
+    }
     if args.dry_run || plan.restart.is_empty() {
         plan.print_rest();
         return Ok(());
@@ -85,6 +89,7 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
         restart(dir, daemon, &mut before, &old, disks).with_context(|| format!("{} of {total} daemons", done + 1))?;
         turn.into_iter().for_each(Turn::pass);
     }
+    conversions::forget(dir);
     let upgraded = plan.restart.iter().filter(|daemon| program::is_current(dir, daemon).unwrap_or(false)).count();
     say!("upgraded {upgraded} daemons to {} in {} s", types::version::program(), start.elapsed().as_secs());
     plan.print_rest();
@@ -183,7 +188,7 @@ fn restart(
     old: &OldProgram,
     disks: &mut FailedDisks,
 ) -> Result<()> {
-    let was_old = plan::will_be_converted(dir, daemon);
+    conversions::expect(dir, daemon)?;
     Begun::write(dir, daemon, before)?;
     let restarted = service::restart(dir, daemon, START_TIMEOUT).and_then(|()| {
         if !program::is_current(dir, daemon)? {
@@ -194,8 +199,7 @@ fn restart(
     if let Err(why) = restarted
         && !disks.explain(dir, Some(daemon), &why, before)?
     {
-        let is_converted = was_old && !plan::will_be_converted(dir, daemon);
-        bail!("the upgrade stopped at {daemon}: {why:#}; {}", old.way_back(dir, daemon, !is_converted));
+        bail!("the upgrade stopped at {daemon}: {why:#}; {}", old.way_back(dir, daemon, &conversions::done(dir)));
     }
     Begun::remove(dir);
     Ok(())

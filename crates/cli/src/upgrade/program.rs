@@ -83,14 +83,18 @@ impl OldProgram {
         Ok(Self(Some(if is_there { path } else { previous })))
     }
 
-    /// How to go back after `daemon` did not come up, or the cluster did not recover. `reads_store`: the old program can
-    /// still read the daemon's store.
-    pub fn way_back(&self, dir: &ClusterDir, daemon: &Daemon, reads_store: bool) -> String {
+    /// How to go back after `daemon` did not come up, or the cluster did not recover. The old program cannot
+    /// read the stores of the `converted` daemons.
+    pub fn way_back(&self, dir: &ClusterDir, daemon: &Daemon, converted: &[Daemon]) -> String {
         let go_on = format!("to go on, run `spirula upgrade --dir {dir}` again");
         let Some(old) = &self.0 else { return go_on };
         let old = old.display();
-        if !reads_store {
+        if converted.contains(daemon) {
             return format!("{go_on}; {daemon} cannot go back, because its store has a new format");
+        }
+        // All units have the same program.
+        if let Some(other) = converted.first().filter(|_| service::has_systemd(dir)) {
+            return format!("{go_on}; this host cannot go back, because the store of {other} has a new format");
         }
         if service::has_systemd(dir) {
             let path = service::program_of_units(dir).unwrap_or_default();
@@ -105,7 +109,7 @@ impl OldProgram {
         if process::pid(dir, daemon).is_none() {
             return format!("{go_on}; to go back, `{old} start {daemon} --dir {dir}`");
         }
-        match self.knows_upgrade() {
+        match converted.is_empty() && self.knows_upgrade() {
             true => format!("{go_on}; to go back, `{old} upgrade --dir {dir}`"),
             false => format!("{go_on}; to go back, `{old} stop {daemon} --dir {dir}`, then `start`"),
         }
