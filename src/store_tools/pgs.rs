@@ -92,10 +92,16 @@ pub fn import(at: &StoreArg, file: &Path, dry_run: bool, force: bool) -> Result<
     if admitted.leftover {
         export_import::remove_pg(head.pgid, &store, submit)?;
     }
-    let mut is_full = false;
+    let (mut is_full, mut has_compacted) = (false, false);
     let imported = export_import::import(read()?, &store, admitted.bits, admitted.extra, &mut |txn| {
         // Metadata is written twice: to the log, and at the checkpoint.
-        is_full = 2 * export_import::bytes_in(&txn) > room(&store.statfs());
+        let fits = || 2 * export_import::bytes_in(&txn) <= room(&store.statfs());
+        if !fits() && !std::mem::replace(&mut has_compacted, true) {
+            // Removed omaps, such as those of an import that did not fit, take space until then.
+            store.compact();
+            store.commit_step().map_err(|e| e.to_string())?;
+        }
+        is_full = !fits();
         if is_full { Err("it is full".to_owned()) } else { submit(txn) }
     });
     if is_full {

@@ -377,6 +377,15 @@ def an_osd_that_ends_because_it_cannot_read_its_store_has_not_started(t):
 
 @test
 def an_import_shares_the_data_of_clones_and_leaves_a_full_osd_as_it_was(t):
+    import_too_much(t, as_omaps=False)
+
+
+@test
+def omaps_that_did_not_fit_leave_space_for_another_import(t):
+    import_too_much(t, as_omaps=True)
+
+
+def import_too_much(t, as_omaps):
     with Lab(t.binary, ['--set', 'bluestore_block_size=200M']) as c, tempfile.TemporaryDirectory() as d:
         c.ceph('config', 'set', 'global', 'mon_allow_pool_size_one', 'true')
         pools = {}
@@ -387,9 +396,12 @@ def an_import_shares_the_data_of_clones_and_leaves_a_full_osd_as_it_was(t):
             pgid, [osd] = c.wait('one copy', lambda: len(c.where(name, 'o')[1]) == 1 and c.where(name, 'o'))
             pools.setdefault(osd, (name, pgid))
         data = os.urandom(20 << 20)
-        for osd in 0, 1:
-            for n in range(5):
-                c.put(pools[osd][0], 'o%d' % n, data)
+        for n in range(5):
+            c.put(pools[0][0], 'o%d' % n, data)
+            if not as_omaps:
+                c.put(pools[1][0], 'o%d' % n, data)
+        for n in range(100 if as_omaps else 0):
+            c.rados('-p', pools[1][0], 'setomapval', 'o%d' % (n % 5), 'k%d' % n, data=data[:900_000])
         # 200 MiB in the file, and 20 on the disk.
         c.put(pools[2][0], 'o', data)
         for n in range(9):
