@@ -2,9 +2,11 @@ use bytes::Bytes;
 use os::{Coll, MemStore, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDevice, SimDisk};
 use store::{BlockDevice, Options, Store, Superblock};
+use types::GHObject;
 
 use crate::gen_txn::{
-    Place, Rng, compression, contents, findings, first_txn, object, open, open_with, options, superblock, txn,
+    Place, Rng, apply_both, compression, contents, findings, first_txn, object, open, open_with, options, superblock,
+    txn,
 };
 
 /// One of a disk's devices.
@@ -22,16 +24,42 @@ struct Plan {
     txns: Vec<Transaction>,
     commit: Vec<bool>,
     states: Vec<Vec<String>>,
+    /// The disk to begin with, if it is not an empty one.
+    prepared: Option<SimDisk>,
 }
 
 impl Plan {
     fn new(seed: u64, place: Place, len: usize) -> Self {
-        let mut rng = Rng(seed);
         let mut model = MemStore::new();
         model.apply(&first_txn()).unwrap();
+        Self::after(model, seed, place, len)
+    }
+
+    /// On a raw device whose free space is gaps of 124 KiB, between the blocks of one object.
+    fn among_gaps(seed: u64, len: usize) -> Self {
+        let disk = SimDisk::raw(128 << 20, superblock().wal_ring, &[]);
+        let (store, mut model) = (open(&disk).unwrap(), MemStore::new());
+        let (coll, kept, removed) = (Coll::Meta, object(100), object(101));
+        let write = |oid: &_, off, data| TxOp::Write { coll, oid: GHObject::clone(oid), off, data, fadvise: 0 };
+        assert!(apply_both(&store, &mut model, 0, &first_txn()));
+        for n in 0..800 {
+            let (off, dest_off) = (n << 17, n << 12);
+            let share = TxOp::CloneRange { coll, oid: removed.clone(), dest: kept.clone(), off, len: 4096, dest_off };
+            let ops = vec![write(&removed, off, vec![n as u8; 1 << 17].into()), share];
+            store.submit(0, &Transaction { ops }).unwrap();
+            store.commit_step().unwrap();
+            model.apply(&Transaction { ops: vec![write(&kept, dest_off, vec![n as u8; 4096].into())] }).unwrap();
+        }
+        store.submit(0, &Transaction { ops: vec![TxOp::Remove { coll, oid: removed }] }).unwrap();
+        store.close().unwrap();
+        Self { prepared: Some(disk), ..Self::after(model, seed, Place::Raw, len) }
+    }
+
+    fn after(mut model: MemStore, seed: u64, place: Place, len: usize) -> Self {
+        let mut rng = Rng(seed);
         let states = vec![contents(&model).unwrap()];
-        let (txns, commit) = Default::default();
-        let mut plan = Self { seed, place, compresses: false, discards: false, txns, commit, states };
+        let (txns, commit, prepared) = Default::default();
+        let mut plan = Self { seed, place, compresses: false, discards: false, txns, commit, states, prepared };
         while plan.txns.len() < len {
             let txn = txn(&mut rng);
             if model.apply(&txn).is_ok() {
@@ -43,8 +71,11 @@ impl Plan {
         plan
     }
 
-    /// An empty store with its collections, closed.
+    /// A closed store with its collections.
     fn disk(&self) -> SimDisk {
+        if let Some(disk) = &self.prepared {
+            return disk.crash(CrashLoss::All, &mut |_| 0);
+        }
         let disk = self.place.disk();
         let store = open(&disk).unwrap();
         store.submit(0, &first_txn()).unwrap();
@@ -233,6 +264,15 @@ fn a_crash_of_raw_devices_at_any_step_loses_nothing_either() {
         let steps = Plan::new(seed, place, 40).crash_everywhere(lost, None, 1).unwrap();
         assert!(steps > 40, "only {steps} steps");
         Plan::new(seed, place, 250).crash_everywhere(CrashLoss::Random, None, 59).unwrap();
+    }
+}
+
+#[test]
+fn crashes_lose_nothing_while_small_writes_fill_gaps() {
+    let plan = Plan::among_gaps(81, 250);
+    for (lost, stride) in [(CrashLoss::Random, 19), (CrashLoss::All, 31)] {
+        let steps = plan.crash_everywhere(lost, None, stride).unwrap();
+        assert!(steps > 400, "only {steps} steps");
     }
 }
 
