@@ -226,7 +226,7 @@ impl Mon {
 
     // --- at the other monitors
 
-    /// Unless this monitor is certain to be a member, it asks all known monitors to join.
+    /// Unless this monitor is certain to be a member, it asks all known monitors to let it join.
     pub(crate) fn request_to_join(&mut self, cx: &mut Cx) {
         // The log of a monitor that was removed may not have the removal.
         let is_accepted = self.log.leader().is_some() && self.membership.refused.is_none();
