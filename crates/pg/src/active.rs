@@ -207,10 +207,10 @@ impl Primary {
         if !self.needs_recovery(pg) {
             return;
         }
-        self.missing_loc.add_source(pg.whoami, &pg.info, &pg.missing, pg.log.tail);
+        self.missing_loc.add_source(pg.whoami, &pg.info, &pg.missing, &pg.log);
         for (osd, missing) in &self.peers.missing {
             if let Some(info) = self.peers.info.get(osd) {
-                self.missing_loc.add_source(*osd, info, missing, pg.log.tail);
+                self.missing_loc.add_source(*osd, info, missing, &pg.log);
             }
         }
         self.locate_reverted(pg);
@@ -478,7 +478,7 @@ impl Primary {
         // Its notification is ignored if that comes later.
         self.note_if_stray(pg, env, from);
         let (Some(info), Some(missing)) = (self.peers.info.get(&from), self.peers.missing.get(&from)) else { return };
-        let found = self.missing_loc.add_source(from, info, missing, pg.log.tail) | self.locate_in_known_copies(pg);
+        let found = self.missing_loc.add_source(from, info, missing, &pg.log) | self.locate_in_known_copies(pg);
         if self.locate_reverted(pg) || found {
             self.resume(pg, env);
             pg.stat_changed(env);

@@ -704,6 +704,10 @@ impl Primary {
     /// otherwise the client gets EIO (Ceph: `rep_repair_primary_object`).
     pub(crate) fn damaged(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, soid: &HObject, why: String) {
         env.cluster_log(Level::Error, format!("{} {soid}: {why}", pg.id.pgid));
+        if self.missing_loc.needs(soid).is_some_and(|item| item.is_delete) {
+            // There is nothing to fetch: a member that still has it only has to delete it.
+            return self.wait_for_object(pg, env, op, soid.clone());
+        }
         // A PG that was never written has no object to recover, and could not tell its peers that it lacks one.
         let may_come_back = !pg.info.last_update.is_zero()
             && (self.repair_own_copy(pg, env, soid) || self.wait_for_other_copy(pg, env, soid));

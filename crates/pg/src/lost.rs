@@ -183,7 +183,10 @@ impl Primary {
         let ours = pg.missing.get(soid).map(|i| (i.have, pg.whoami));
         let theirs = self.actingbackfill.iter().filter_map(|o| Some((self.peers.missing.get(o)?.get(soid)?.have, *o)));
         let former = self.held_by_former_members(pg, soid, need);
-        let mut held: Vec<_> = ours.into_iter().chain(theirs).chain(former).filter(|(v, _)| !v.is_zero()).collect();
+        let mut held: Vec<_> = ours.into_iter().chain(theirs).chain(former).collect();
+        // A backfill target may have a copy from before the object was deleted.
+        let created = pg.created_at(soid, need).unwrap_or_default();
+        held.retain(|(v, _)| !v.is_zero() && *v >= created);
         held.sort_by_key(|(v, _)| std::cmp::Reverse(*v));
         let tried = pg.version_to_fetch(need);
         let has_failed = |(v, osd): &(EVersion, OsdId)| {
@@ -272,6 +275,13 @@ impl PgCopy {
     /// that it was reverted to.
     pub(crate) fn version_to_fetch(&self, need: EVersion) -> EVersion {
         self.log.find(need).filter(|e| e.is_lost_revert()).map_or(need, |e| e.rare().reverting_to)
+    }
+
+    /// The write that created the object which has this version, if the log goes back so far.
+    fn created_at(&self, soid: &HObject, version: EVersion) -> Option<EVersion> {
+        let entry = |version| self.log.find(version).filter(|e| e.soid == *soid && e.prior_version < e.version);
+        let mut writes = std::iter::successors(entry(version), |e| entry(e.prior_version));
+        writes.find(|e| e.prior_version.is_zero()).map(|e| e.version)
     }
 
     /// Whether this write is a revert that may still turn out to be divergent. A copy that has carried it out is then removed,

@@ -12,6 +12,7 @@ use std::ops::Bound;
 use sorted::{SortedMap, SortedSet};
 use types::{EVersion, HObject, MissingItem, OsdId, PgInfo};
 
+use crate::log::PgLog;
 use crate::missing::Missing;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -109,12 +110,11 @@ impl MissingLoc {
     }
 
     /// Adds a copy as a source for the objects that it has. Whether there was any new one.
-    pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing, log_tail: EVersion) -> bool {
+    pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing, log: &PgLog) -> bool {
         let mut found = false;
         for (soid, object) in &mut self.objects {
             // It must have reached the version, and have the object (Ceph: add_source_info).
-            let holds =
-                has_reached(info, object.item.need, log_tail) && *soid <= info.last_backfill && !missing.contains(soid);
+            let holds = has_reached(info, soid, object.item.need, log) && *soid <= info.last_backfill && !missing.contains(soid);
             if holds && !object.item.is_delete {
                 found |= self.counts.change(object, |object| object.locations.insert(osd));
             }
@@ -263,9 +263,11 @@ impl MissingLoc {
     }
 }
 
-/// Whether a copy has seen the write of this version. 0 is an unknown one, which was before our log begins.
-pub(crate) fn has_reached(info: &PgInfo, version: EVersion, log_tail: EVersion) -> bool {
-    info.last_update >= if version.is_zero() { log_tail } else { version }
+/// Whether a copy has seen the write of this version. If that is unknown (0), it must have seen the last change of the object,
+/// which may be its deletion, or may have been just before our log begins.
+pub(crate) fn has_reached(info: &PgInfo, soid: &HObject, version: EVersion, log: &PgLog) -> bool {
+    let last_change = || log.newest(soid).map_or(log.tail, |entry| entry.version);
+    info.last_update >= if version.is_zero() { last_change() } else { version }
 }
 
 #[cfg(test)]
@@ -287,7 +289,7 @@ mod tests {
                 3 => loc.recovered(&soid),
                 4 | 5 => loc.add_location(&soid, osd),
                 6 => loc.remove_location(&soid, osd),
-                7 => _ = loc.add_source(osd, &info, &Missing::default(), EVersion::ZERO),
+                7 => _ = loc.add_source(osd, &info, &Missing::default(), &PgLog::default()),
                 8 => _ = loc.add_possible_source(osd, |_, _| true),
                 _ => loc.remove_source(|gone| gone == osd),
             }

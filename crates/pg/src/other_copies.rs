@@ -25,7 +25,7 @@ impl Primary {
         let (map, members, is_clean) = (&pg.map, pg.actingset(), self.is_clean(pg));
         let may_have = move |osd: OsdId| match (map.is_up(osd), self.peers.info.get(&osd)) {
             (true, _) if self.peers.missing.contains_key(&osd) => false,
-            (true, Some(info)) => !info.is_empty() && has_reached(info, version, pg.log.tail),
+            (true, Some(info)) => !info.is_empty() && info.last_update >= if version.is_zero() { pg.log.tail } else { version },
             (true, None) => !self.peers.purged.contains(&osd),
             (false, _) => !is_given_up(map, osd) && version.epoch <= map.info(osd).down_at,
         };
@@ -103,5 +103,5 @@ impl Peers {
 }
 
 fn may_hold(pg: &PgCopy, info: &PgInfo, missing: &Missing, soid: &HObject, version: EVersion) -> bool {
-    !info.is_empty() && has_reached(info, version, pg.log.tail) && !missing.contains(soid)
+    !info.is_empty() && has_reached(info, soid, version, &pg.log) && !missing.contains(soid)
 }

@@ -695,10 +695,15 @@ impl Primary {
     }
 
     /// Neither we nor any other OSD can read an object that members lack: it is unfound.
-    pub(crate) fn lose_own_copy(&mut self, pg: &mut PgCopy, env: &Env, soid: &HObject) {
+    pub(crate) fn lose_own_copy(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) {
         // What backfill sends is only known as missing on its targets.
         let of_targets = self.backfill_targets.iter().find_map(|osd| self.peers.missing.get(osd)?.get(soid));
         let Some(need) = self.missing_loc.needs(soid).or(of_targets).map(|item| item.need) else { return };
+        // Backfill lists an object whose info is unreadable with version 0.
+        let need = if need.is_zero() { self.needed_version(pg, env, soid) } else { need };
+        if self.missing_loc.locations(soid).any(|osd| osd != pg.whoami) {
+            self.scrub.repairs.count_unreadable(pg.id.pgid, env, soid, need);
+        }
         self.mark_own_copy_missing(pg, env, soid, need);
         pg.contexts.forget(soid);
         pg.info.last_complete = pg.complete_to();

@@ -254,9 +254,9 @@ impl Primary {
 }
 
 impl PgCopy {
-    /// Whether the log shows that this version of an object was deleted or rolled back. A former member may not know that.
+    /// Whether the log shows that this version of an object was replaced, deleted or rolled back. A former member may not know that.
     fn is_superseded(&self, soid: &HObject, version: EVersion) -> bool {
-        self.log.newest(soid).map_or(version > self.log.tail, LogEntry::is_delete)
+        self.log.newest(soid).map_or(version > self.log.tail, |e| e.is_delete() || e.version != version)
     }
 
     pub(crate) fn pull_message(&self, pull: PullOp, max_bytes: u64) -> MOSDPGPull {

@@ -42,11 +42,7 @@ fn play(seed: u64, has_snapshots: bool) {
             9 | 10 => set_sick(&mut c, sick, rng.below(2) == 0),
             11 if has_snapshots && c.snaps.len() < 3 => _ = c.make_snap(),
             11 if has_snapshots => c.remove_snap(c.snaps[rng.below(3)]),
-            // A real store that cannot read what it has just written ends, while this one would be repaired for ever.
-            12 => {
-                set_sick(&mut c, sick, false);
-                c.settle();
-            }
+            12 => c.settle(),
             _ => (0..rng.below(20)).for_each(|_| c.step_one(rng.below(1000))),
         }
     }

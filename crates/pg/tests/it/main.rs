@@ -19,6 +19,7 @@ mod quiet_sweep;
 mod reply_order;
 mod show;
 mod skip_sweep;
+mod stale_sweep;
 mod sweep;
 
 use std::fmt::Write;

@@ -115,6 +115,8 @@ pub struct Cluster {
     pub client_is_late: bool,
     /// The epochs of the maps that clients used for ops that were dropped; the OSD sends them newer maps.
     pub outdated: Vec<Epoch>,
+    /// The OSDs that have said that their disks fail, once for each time.
+    leaving: Vec<OsdId>,
     /// OSDs whose PG has had new statistics for the manager since the last report.
     news: SortedSet<OsdId>,
     /// Whether the monitors answer OSDs.
@@ -207,6 +209,7 @@ impl Cluster {
             unconfirmed: Vec::new(),
             client_is_late: false,
             outdated: Vec::new(),
+            leaving: Vec::new(),
             news: SortedSet::new(),
             mon: true,
             map_by_map: false,
@@ -422,7 +425,10 @@ impl Cluster {
                         _ => self.copied.push(msg),
                     }
                 }
-                PgOutput::DiskFails { why } => self.log.push(format!("osd.{osd} leaves: {why}")),
+                PgOutput::DiskFails { why } => {
+                    self.log.push(format!("osd.{osd} leaves: {why}"));
+                    self.leaving.push(osd);
+                }
                 PgOutput::Recall { .. } => self.log.push(format!("osd.{osd} has the client send again")),
                 PgOutput::ShareMap { has, .. } => self.outdated.push(has),
                 PgOutput::Submit { token, txn } => {
@@ -536,9 +542,17 @@ impl Cluster {
 
     /// Runs until nothing more happens.
     pub fn settle(&mut self) {
+        self.leaving.clear();
         for _ in 0..10_000 {
             if !self.step() {
                 return;
+            }
+            // A real OSD ends the first time. This one goes on, unless it would be repaired for ever.
+            if let [.., before, last] = self.leaving[..]
+                && before == last
+            {
+                self.leaving.clear();
+                self.kill(last);
             }
         }
         panic!("the cluster does not settle");
