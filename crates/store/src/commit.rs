@@ -27,6 +27,8 @@ use crate::record::{Piece, Record};
 use crate::state::Shared;
 use crate::wal::{LogFile, Wal};
 
+/// How often to look for an event that nobody announces.
+const POLL: Duration = Duration::from_millis(5);
 /// The maximum size of a batch in bytes, unless a single record is larger.
 const BATCH_MAX: usize = 4 << 20;
 
@@ -441,7 +443,7 @@ impl Committer {
             return Ok(true);
         }
         let moved = layout.move_metadata_back().map_err(|e| self.fail("metadata cannot be moved to `block.db`", e))?;
-        if !moved {
+        if !moved && !base.tidying_awaits_readers() {
             self.shared.compaction.end();
         }
         Ok(moved)
@@ -670,8 +672,13 @@ impl Committer {
             if self.tidy()? {
                 continue;
             }
-            self.tidy_ends.fetch_add(1, Ordering::Relaxed);
             has_changed = false;
+            let base = self.shared.read_state().layers.base.clone();
+            if base.tidying_awaits_readers() {
+                self.wait_for_progress_within(seen, POLL);
+                continue;
+            }
+            self.tidy_ends.fetch_add(1, Ordering::Relaxed);
             let next_txn = self.next_txn();
             self.wait_for_progress(seen);
             if self.progress_count() == seen {
@@ -739,7 +746,6 @@ impl Committer {
 
     /// After [`Self::reclaim`]: waits for merges as long as they are `needed`, and get anywhere.
     pub fn await_merges(&self, threads: bool, needed: &dyn Fn() -> bool) -> Result<(), String> {
-        const POLL: Duration = Duration::from_millis(5);
         if !threads {
             while needed() && self.tidy()? {}
             return Ok(());

@@ -129,6 +129,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn tidy(&self, _gain_min: Option<u64>) -> Result<bool, KvError> {
         Ok(false)
     }
+    /// Whether [`Self::tidy`] has taken no step only because readers still use the space that it would free.
+    fn tidying_awaits_readers(&self) -> bool {
+        false
+    }
     /// Lets [`Self::tidy`] merge all rows once, however little that frees.
     fn request_compaction(&self) {}
     fn set_cache_bytes(&self, _bytes: usize) {}

@@ -346,6 +346,10 @@ impl KvBase for TreeBase {
         self.lock().tidy(&self.cache, gain_min).inspect_err(|e| self.note_damage(e))
     }
 
+    fn tidying_awaits_readers(&self) -> bool {
+        !self.is_damaged.load(Ordering::Relaxed) && self.lock().tidying_awaits_readers()
+    }
+
     fn request_compaction(&self) {
         let mut writer = self.lock();
         (writer.tidying, writer.is_merge_requested) = (Some(0), true);

@@ -525,6 +525,32 @@ fn a_merge_waits_if_its_next_row_fits_into_no_gap() {
 }
 
 #[test]
+fn a_compaction_frees_the_space_when_the_last_reader_has_left() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let (base, mut removal) = (TreeBase::open(disk.kv.clone(), 10_000).unwrap(), Overlay::default());
+    for _ in 0..2 {
+        base.apply(&random_rows(&mut rng, &mut model, 1000, 10_000), Mark::first()).unwrap();
+    }
+    base.refresh().unwrap();
+    let reader = base.visible().version.clone();
+    let tidy = || {
+        while base.tidy(None).unwrap() {
+            base.refresh().unwrap();
+        }
+        base.tidying_awaits_readers()
+    };
+    model.keys().skip(100).for_each(|(table, key)| removal.set(*table, key, None));
+    base.apply(&removal, Mark::first()).unwrap();
+    base.refresh().unwrap();
+    base.request_compaction();
+    let awaited = tidy();
+    drop(reader);
+    let awaits = tidy();
+    assert!(disk.kv.len() < 8 << 20, "{} bytes", disk.kv.len());
+    assert_eq!([awaited, awaits], [true, false]);
+}
+
+#[test]
 fn a_merge_that_waits_for_a_row_goes_on_when_that_is_removed() {
     let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
     let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();

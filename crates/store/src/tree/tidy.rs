@@ -36,10 +36,16 @@ impl Writer {
             return Ok(true);
         }
         let has_stepped = is_wanted && self.tidy_step(gain_min)?;
-        self.tidying = gain_min.filter(|_| has_stepped);
-        self.frees_dropped &= has_stepped;
-        self.is_merge_requested &= has_stepped;
+        let goes_on = has_stepped || !self.retired.is_empty();
+        self.tidying = gain_min.filter(|_| goes_on);
+        self.frees_dropped &= goes_on;
+        self.is_merge_requested &= goes_on;
         Ok(has_stepped)
+    }
+
+    /// See [`crate::kv::KvBase::tidying_awaits_readers`].
+    pub(super) fn tidying_awaits_readers(&self) -> bool {
+        (self.tidying.is_some() || self.frees_dropped) && !self.retired.is_empty()
     }
 
     /// Takes a step of the merges that checkpoints have left undone; `false` if there is none.
