@@ -171,7 +171,7 @@ impl Mon {
         self.put_monmap(cx.now.wall, map);
     }
 
-    /// A store that is not a member asks to join.
+    /// At the leader: a monitor that may not be a member asks to join.
     pub(crate) fn on_join(&mut self, cx: &mut Cx, from: MemberId, name: String, addr: EntityAddr) {
         if self.state.is_new() || self.log.members().contains(from) {
             return;
@@ -387,8 +387,14 @@ mod tests {
 
     /// A message from the leader of an existing cluster, at port 3300.
     fn from_leader(mon: &mut Mon, store: &mut MemStore, from: MemberId, body: Body) -> Vec<Output> {
+        let body = PeerMsg::Raft(Message { from, term: 1, body });
+        let envelope = Envelope { fsid: mon.setup.fsid, from, at: addr(3300), takes_parts: true, body };
+        deliver(mon, store, &envelope)
+    }
+
+    fn deliver(mon: &mut Mon, store: &mut MemStore, envelope: &Envelope) -> Vec<Output> {
         let (conn, via) = (ConnId(1), Endpoint::Public);
-        let (name, addrs) = (EntityName::mon(0), EntityAddrVec::from(addr(3300)));
+        let (name, addrs) = (EntityName::mon(0), EntityAddrVec::from(envelope.at));
         let peer = Peer {
             name,
             addrs,
@@ -398,9 +404,7 @@ mod tests {
             caps: "allow *".to_owned(),
         };
         input(mon, store, Input::Connected { conn, via, peer, incoming: true });
-        let body = PeerMsg::Raft(Message { from, term: 1, body });
-        let envelope = Envelope { fsid: mon.setup.fsid, from, at: addr(3300), takes_parts: true, body };
-        let msg = MMonPeer { payload: denc::to_bytes(&envelope, features::ALL) }.into();
+        let msg = MMonPeer { payload: denc::to_bytes(envelope, features::ALL) }.into();
         input(mon, store, Input::Message { conn, via, msg })
     }
 
@@ -425,6 +429,17 @@ mod tests {
             _ => None,
         });
         assert_eq!(dialled.collect::<Vec<_>>(), [addr(3300).into()]);
+    }
+
+    #[test]
+    fn a_new_monitor_says_once_that_it_asks_another_cluster() {
+        let (mut mon, mut store) = new_monitor(&[3300, 3301]);
+        let refusal = |port| {
+            let body = PeerMsg::Refused { why: String::new(), fatal: true };
+            Envelope { fsid: types::Uuid([7; 16]), from: 0, at: addr(port), takes_parts: true, body }
+        };
+        let said = [3300, 3301, 3300].map(|port| format!("{:?}", deliver(&mut mon, &mut store, &refusal(port))));
+        assert_eq!(said.map(|outputs| outputs.contains("a monitor of cluster 0707")), [true, false, false]);
     }
 
     #[test]

@@ -165,8 +165,12 @@ impl Links {
         self.from.contains(&conn)
     }
 
-    pub fn heard(&mut self, now: Duration, from: MemberId, addr: EntityAddr, takes_parts: bool) {
-        self.heard.insert(addr, now);
+    fn heard(&mut self, now: Duration, envelope: &Envelope) {
+        let Envelope { from, at: addr, takes_parts, .. } = *envelope;
+        // One that another monitor has relayed says nothing about the connection to its sender.
+        if !matches!(envelope.body, PeerMsg::Join { .. }) {
+            self.heard.insert(addr, now);
+        }
         match takes_parts {
             true => self.part_takers.insert(addr),
             false => self.part_takers.remove(&addr),
@@ -269,27 +273,36 @@ impl Mon {
         self.address(id).is_some_and(|(_, addr)| self.links.part_takers.contains(&addr))
     }
 
+    fn on_other_cluster(&mut self, cx: &mut Cx, envelope: &Envelope) {
+        let (ours, theirs) = (self.setup.fsid, envelope.fsid);
+        match envelope.body {
+            PeerMsg::Join { addr, .. } => {
+                let why = format!("this is a monitor of cluster {ours}, not of {theirs}");
+                self.send_peer_at(cx, -1, addr, PeerMsg::Refused { why, fatal: true }, None);
+            }
+            // Another address may still lead to the right cluster.
+            PeerMsg::Refused { .. } if self.state.is_new() => {
+                self.on_refused_join(
+                    cx,
+                    &format!("mon_host names a monitor of cluster {theirs}, not of {ours}"),
+                    false,
+                );
+            }
+            _ => {}
+        }
+    }
+
     pub(crate) fn peer_message(&mut self, cx: &mut Cx, conn: ConnId, m: MMonPeer) {
         if self.left_quorum || !self.links.is_from_mon(conn) {
             return;
         }
-        let Some(Envelope { fsid, from, at, takes_parts, body }) = self.links.open(conn, m.payload) else { return };
-        if fsid != self.setup.fsid {
-            match body {
-                PeerMsg::Join { addr, .. } => {
-                    let why = format!("this is a monitor of cluster {}, not of {fsid}", self.setup.fsid);
-                    self.send_peer_at(cx, -1, addr, PeerMsg::Refused { why, fatal: true }, None);
-                }
-                // Another address may still lead to the right cluster.
-                PeerMsg::Refused { why, .. } if self.state.is_new() => {
-                    self.on_refused_join(cx, &format!("{at} says: {why}"), false);
-                }
-                _ => {}
-            }
-            return;
+        let Some(envelope) = self.links.open(conn, m.payload) else { return };
+        if envelope.fsid != self.setup.fsid {
+            return self.on_other_cluster(cx, &envelope);
         }
-        self.links.heard(cx.now.mono, from, at, takes_parts);
-        match body {
+        self.links.heard(cx.now.mono, &envelope);
+        let from = envelope.from;
+        match envelope.body {
             PeerMsg::Raft(m) if m.from == from => {
                 self.refuse_removed_monitor(cx, from);
                 self.step_log(cx, m);
@@ -298,7 +311,7 @@ impl Mon {
             PeerMsg::Request { rid, request } => self.on_leader_request(cx, from, rid, request),
             PeerMsg::Reply { rid, applied, reply } => self.on_leader_reply(cx, rid, applied, reply),
             PeerMsg::Join { name, addr } if self.log.is_leading() => self.on_join(cx, from, name, addr),
-            PeerMsg::Join { .. } => self.relay_to_leader(cx, &Envelope { fsid, from, at, takes_parts, body }),
+            PeerMsg::Join { .. } => self.relay_to_leader(cx, &envelope),
             PeerMsg::Refused { why, fatal } => self.on_refused_join(cx, &why, fatal),
             PeerMsg::TimeRequest { round } => self.on_time_request(cx, from, round),
             PeerMsg::TimeReply { round, stamp } => self.on_time_reply(cx, from, round, stamp),
@@ -307,5 +320,21 @@ impl Mon {
             PeerMsg::Maps(maps) => self.on_maps(cx, maps),
             PeerMsg::Part { .. } => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_to_join_does_not_keep_a_silent_connection_open() {
+        let (mut links, at) = (Links::default(), EntityAddr::default());
+        let bodies = [PeerMsg::TimeRequest { round: 1 }, PeerMsg::Join { name: "c".to_owned(), addr: at }];
+        for (secs, body) in (1..).zip(bodies) {
+            let envelope = Envelope { fsid: types::Uuid::default(), from: 2, at, takes_parts: true, body };
+            links.heard(Duration::from_secs(secs), &envelope);
+        }
+        assert_eq!(links.heard.get(&at), Some(&Duration::from_secs(1)));
     }
 }
