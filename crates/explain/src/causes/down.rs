@@ -1,6 +1,6 @@
 //! PGs that are down: an OSD that is not up may have acknowledged writes that no other copy has.
 
-use sorted::SortedMap;
+use sorted::{SortedMap, SortedSet};
 use types::{OsdId, PgId};
 
 use super::{downtime, pools_of, start_osds};
@@ -77,6 +77,15 @@ fn served_by_missing_osds(f: &Facts, id: PgId, blocking: &[OsdId]) -> Option<Str
     ))
 }
 
+/// Further OSDs that the PGs may wait for once the `blocking` ones are lost.
+fn earlier_members(f: &Facts, blocking: &[OsdId], pgs: &[PgId]) -> Vec<OsdId> {
+    let intervals = pgs.iter().filter_map(|id| f.queries.get(id)).flat_map(|q| &q.past);
+    let has_lost = |osd: &OsdId, since| f.osds.get(osd).is_none_or(|o| o.lost_at > since);
+    let survivors = intervals.map(|i| i.acting.iter().copied().filter(|osd| !has_lost(osd, i.first)));
+    let waited_for = survivors.filter(|osds| !osds.clone().any(|osd| f.is_up(osd))).flatten();
+    waited_for.filter(|osd| !blocking.contains(osd)).collect::<SortedSet<OsdId>>().into_iter().collect()
+}
+
 /// A PG needs one member of each former acting set, unless all of them are lost. A primary of Ceph or of the first release goes
 /// on when one is, although the disks of the others may be intact.
 fn declare_lost(f: &Facts, osd: OsdId, blocking: &[OsdId], pgs: &[PgId]) -> Advice {
@@ -101,6 +110,30 @@ fn declare_lost(f: &Facts, osd: OsdId, blocking: &[OsdId], pgs: &[PgId]) -> Advi
             ),
         ),
     };
+    let does = match &earlier_members(f, blocking, pgs)[..] {
+        [] => does,
+        earlier => format!("{does}, unless an earlier copy on {} is needed then", words::osds(earlier)),
+    };
     Advice::new(Command::lost(osd), does, Safety::No(why.into()))
         .with_risk(format!("acknowledged writes that only {who} are lost for good"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::{Interval, Query};
+    use crate::testing::Lab;
+
+    #[test]
+    fn giving_up_the_last_member_names_an_earlier_one_that_is_down() {
+        let does = |down| {
+            let (mut f, id) = (Lab { down, ..Lab::default() }.facts(), PgId::new(1, 0));
+            let past =
+                [(10, vec![1, 2]), (20, vec![1])].map(|(first, acting)| Interval { first, last: first + 9, acting });
+            f.queries.insert(id, Query { past: past.into(), ..Query::default() });
+            declare_lost(&f, 1, &[1], &[id]).does.to_string()
+        };
+        assert!(does(vec![1, 2]).ends_with("unless an earlier copy on osd.2 is needed then"));
+        assert!(does(vec![1]).ends_with("the PG resumes with older copies"));
+    }
 }
