@@ -114,7 +114,9 @@ impl MissingLoc {
         let mut found = false;
         for (soid, object) in &mut self.objects {
             // It must have reached the version, and have the object (Ceph: add_source_info).
-            let holds = has_reached(info, soid, object.item.need, log) && *soid <= info.last_backfill && !missing.contains(soid);
+            let holds = has_reached(info, soid, object.item.need, log)
+                && *soid <= info.last_backfill
+                && !missing.contains(soid);
             if holds && !object.item.is_delete {
                 found |= self.counts.change(object, |object| object.locations.insert(osd));
             }

@@ -25,7 +25,9 @@ impl Primary {
         let (map, members, is_clean) = (&pg.map, pg.actingset(), self.is_clean(pg));
         let may_have = move |osd: OsdId| match (map.is_up(osd), self.peers.info.get(&osd)) {
             (true, _) if self.peers.missing.contains_key(&osd) => false,
-            (true, Some(info)) => !info.is_empty() && info.last_update >= if version.is_zero() { pg.log.tail } else { version },
+            (true, Some(info)) => {
+                !info.is_empty() && info.last_update >= if version.is_zero() { pg.log.tail } else { version }
+            }
             (true, None) => !self.peers.purged.contains(&osd),
             (false, _) => !is_given_up(map, osd) && version.epoch <= map.info(osd).down_at,
         };

@@ -182,7 +182,7 @@ fn move_here(cluster: &mut Cluster, id: i32, configured: Option<&str>) -> Result
 fn move_for<'a>(found: &'a Value, configured: Option<&str>, here: &str) -> Option<(&'a str, Vec<String>)> {
     let old = found["crush_location"]["host"].as_str()?;
     let place = crush::location_of_osd(configured.unwrap_or_default(), here);
-    // Then an operator has put it where it is.
+    // If it last ran here, an operator has put it where it is.
     let has_stayed = configured.is_some() && found["host"] == here;
     let args = place.iter().map(|(kind, name)| format!("{kind}={name}"));
     (place["host"] != old && !has_stayed).then(|| (old, args.collect()))

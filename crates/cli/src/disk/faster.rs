@@ -127,7 +127,7 @@ impl Spared {
         store::identify(device).map(|found| format!("{} {}\n", found.uuid, found.role.link()))
     }
 
-    /// Those that the OSD still uses stay: the replacement was abandoned before it had changed anything.
+    /// Removes the recorded devices from `found`, unless the OSD still uses them: then that replacement has changed nothing.
     fn leave_out(&self, data: &Path, found: &mut Faster) {
         let spared = fs::read_to_string(&self.0).unwrap_or_default();
         let is_used = |role: Role, device: &Path| store::is_linked(data) && is_same(device, &data.join(role.link()));

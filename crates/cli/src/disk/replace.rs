@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
-use store::Role;
+use store::{Role, Superblock};
 
 use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data, unless_absent};
 use super::faster::{self, Faster, Spared};
@@ -19,6 +19,7 @@ use crate::dir::{ClusterDir, Daemon};
 use crate::host::turn::Turn;
 use crate::host::{Cluster, service, wait};
 use crate::net::links;
+use crate::osd_folder::store_of;
 use crate::{interrupt, lock, process};
 
 pub(super) const PEERING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,7 +64,7 @@ fn replace_in_turn(
         bail!("{osd} runs on {host}: replace its disk there; nothing was changed");
     }
     let turn = if force { None } else { Some(Turn::take(dir)?) };
-    if !force && let Some(why) = objection(&mut cluster, id)? {
+    if !force && let Some(why) = objection(dir, &mut cluster, id)? {
         bail!("{osd} cannot be replaced now: {why}; nothing was changed; --force replaces it nevertheless");
     }
     let inherits = faster.is_empty() && !Path::new(place).is_dir();
@@ -146,7 +147,9 @@ fn check_old_disk_stays_readable(dir: &ClusterDir, cluster: &mut Cluster, id: i3
     let Some(old) = store::identify(&data.join(Role::Block.link())) else { return Ok(()) };
     let is_its = |(_, device): &&(Role, PathBuf)| store::identify(device).is_some_and(|found| found.uuid == old.uuid);
     let Some((_, device)) = faster.iter().find(is_its) else { return Ok(()) };
-    let Some(why) = objection(cluster, id).unwrap_or_else(|error| Some(format!("{error:#}"))) else { return Ok(()) };
+    let Some(why) = objection(dir, cluster, id).unwrap_or_else(|error| Some(format!("{error:#}"))) else {
+        return Ok(());
+    };
     bail!(
         "{0} would be erased, and the old disk of osd.{id} cannot be read without it, but {why}; nothing was changed; to keep \
          it for `spirula store export`, use --no-db and --no-wal, or other devices; to give up its data, stop osd.{id} and \
@@ -157,7 +160,7 @@ fn check_old_disk_stays_readable(dir: &ClusterDir, cluster: &mut Cluster, id: i3
 
 /// Why an OSD cannot be replaced. If it has just been stopped, perhaps by an interrupted command, its PGs are peering, which
 /// takes a moment.
-fn objection(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
+fn objection(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
     let until = Instant::now() + PEERING_TIMEOUT;
     while let Some(why) = wait::unsafe_to_stop(cluster, &[id.into()])? {
         if Instant::now() > until {
@@ -174,11 +177,15 @@ fn objection(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
         }
     }
     let inconsistent = cluster.json(json!({"prefix": "pg ls", "states": ["inconsistent"]}))?;
-    if let Some(pg) = with_copy_on(&inconsistent, id, is_running) {
-        let first = if is_running { "" } else { "start it if its disk works, and " };
-        return Ok(Some(format!(
-            "PG {pg} is inconsistent, and osd.{id} may have the only good copy: {first}run `ceph pg repair {pg}`"
-        )));
+    let has_store = || Superblock::read(&store_of(&dir.data(&Daemon::Osd(id)))).is_ok();
+    if let Some(pg) = with_copy_on(&inconsistent, id, is_running).filter(|_| is_running || has_store()) {
+        let repair = format!("run `ceph pg repair {pg}`");
+        // A repair waits until the PG has all its copies.
+        let advice = match is_running {
+            true => repair,
+            false => format!("start it and {repair}, or do that after the replacement if it does not start"),
+        };
+        return Ok(Some(format!("PG {pg} is inconsistent, and osd.{id} may have the only good copy: {advice}")));
     }
     needed_by(cluster, id)
 }
