@@ -432,14 +432,14 @@ mod tests {
     }
 
     #[test]
-    fn a_new_monitor_says_once_that_it_asks_another_cluster() {
+    fn a_new_monitor_names_each_monitor_of_another_cluster_once() {
         let (mut mon, mut store) = new_monitor(&[3300, 3301]);
         let refusal = |port| {
             let body = PeerMsg::Refused { why: String::new(), fatal: true };
             Envelope { fsid: types::Uuid([7; 16]), from: 0, at: addr(port), takes_parts: true, body }
         };
         let said = [3300, 3301, 3300].map(|port| format!("{:?}", deliver(&mut mon, &mut store, &refusal(port))));
-        assert_eq!(said.map(|outputs| outputs.contains("a monitor of cluster 0707")), [true, false, false]);
+        assert_eq!(said.map(|outputs| outputs.contains("a monitor of cluster 0707")), [true, true, false]);
     }
 
     #[test]

@@ -3,13 +3,14 @@
 //! The old data is given up only when all PGs serve without it, and none may find its latest writes only there.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
-use store::{Role, Superblock};
+use store::{DeviceError, Role, Superblock, SuperblockError};
 
 use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data, unless_absent};
 use super::faster::{self, Faster, Spared};
@@ -177,17 +178,30 @@ fn objection(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<
         }
     }
     let inconsistent = cluster.json(json!({"prefix": "pg ls", "states": ["inconsistent"]}))?;
-    let has_store = || Superblock::read(&store_of(&dir.data(&Daemon::Osd(id)))).is_ok();
-    if let Some(pg) = with_copy_on(&inconsistent, id, is_running).filter(|_| is_running || has_store()) {
-        let repair = format!("run `ceph pg repair {pg}`");
-        // A repair waits until the PG has all its copies.
-        let advice = match is_running {
-            true => repair,
-            false => format!("start it and {repair}, or do that after the replacement if it does not start"),
-        };
-        return Ok(Some(format!("PG {pg} is inconsistent, and osd.{id} may have the only good copy: {advice}")));
+    if let Some(pg) = with_copy_on(&inconsistent, id, is_running) {
+        let why = format!("PG {pg} is inconsistent, and osd.{id} may have the only good copy");
+        let repair = format!("`ceph pg repair {pg}`");
+        if is_running {
+            return Ok(Some(format!("{why}: run {repair}")));
+        }
+        // A repair waits until the PG has all its copies, so a dead disk has to be replaced first.
+        if !Superblock::read(&store_of(&dir.data(&Daemon::Osd(id)))).is_err_and(|e| is_disk_gone(&e)) {
+            return Ok(Some(format!("{why}: start it and run {repair}, or give up that copy and repair afterwards")));
+        }
+        say!("{why}, but its store cannot be read: keep the old disk until {repair} has succeeded");
     }
     needed_by(cluster, id)
+}
+
+/// Whether a store cannot be read because its disk is missing or fails.
+fn is_disk_gone(error: &SuperblockError) -> bool {
+    match error {
+        SuperblockError::Missing | SuperblockError::Device(DeviceError::Missing(_)) => true,
+        SuperblockError::Io(source) | SuperblockError::Device(DeviceError::Io { source, .. }) => {
+            source.kind() != ErrorKind::PermissionDenied
+        }
+        _ => false,
+    }
 }
 
 /// The first PG in an answer to `pg ls` that may have a copy on an OSD. PGs do not name one that is down.
@@ -316,6 +330,14 @@ mod tests {
         ]});
         let found = [(0, true), (2, true), (2, false)].map(|(osd, is_running)| with_copy_on(&answer, osd, is_running));
         assert_eq!(found, [Some("1.0"), None, Some("1.1")]);
+    }
+
+    #[test]
+    fn a_store_that_this_program_cannot_open_is_no_dead_disk() {
+        let io = |kind: ErrorKind| SuperblockError::Io(kind.into());
+        let gone = [SuperblockError::Missing, DeviceError::Missing("sdb".to_owned()).into(), io(ErrorKind::Other)];
+        let there = [SuperblockError::OtherFormat("99".to_owned()), io(ErrorKind::PermissionDenied)];
+        assert!(gone.iter().all(is_disk_gone) && !there.iter().any(is_disk_gone));
     }
 
     #[test]

@@ -112,7 +112,7 @@ fn declare_lost(f: &Facts, osd: OsdId, blocking: &[OsdId], pgs: &[PgId]) -> Advi
     };
     let does = match &earlier_members(f, blocking, pgs)[..] {
         [] => does,
-        earlier => format!("{does}, unless an earlier copy on {} is needed then", words::osds(earlier)),
+        earlier => format!("{does}, but may then still wait for the earlier copies on {}", words::osds(earlier)),
     };
     Advice::new(Command::lost(osd), does, Safety::No(why.into()))
         .with_risk(format!("acknowledged writes that only {who} are lost for good"))
@@ -133,7 +133,7 @@ mod tests {
             f.queries.insert(id, Query { past: past.into(), ..Query::default() });
             declare_lost(&f, 1, &[1], &[id]).does.to_string()
         };
-        assert!(does(vec![1, 2]).ends_with("unless an earlier copy on osd.2 is needed then"));
+        assert!(does(vec![1, 2]).ends_with("may then still wait for the earlier copies on osd.2"));
         assert!(does(vec![1]).ends_with("the PG resumes with older copies"));
     }
 }

@@ -61,6 +61,8 @@ pub struct Links {
     /// The addresses of monitors that accept messages in parts.
     part_takers: BTreeSet<EntityAddr>,
     parts: BTreeMap<ConnId, Parts>,
+    /// Monitors of other clusters that a new one has asked, and has warned of.
+    of_other_clusters: BTreeSet<EntityAddr>,
 }
 
 /// What has come of a message in parts.
@@ -167,7 +169,7 @@ impl Links {
 
     fn heard(&mut self, now: Duration, envelope: &Envelope) {
         let Envelope { from, at: addr, takes_parts, .. } = *envelope;
-        // One that another monitor has relayed says nothing about the connection to its sender.
+        // That may have been relayed, and then says nothing about the connection to its sender.
         if !matches!(envelope.body, PeerMsg::Join { .. }) {
             self.heard.insert(addr, now);
         }
@@ -281,11 +283,11 @@ impl Mon {
                 self.send_peer_at(cx, -1, addr, PeerMsg::Refused { why, fatal: true }, None);
             }
             // Another address may still lead to the right cluster.
-            PeerMsg::Refused { .. } if self.state.is_new() => {
-                self.on_refused_join(
-                    cx,
-                    &format!("mon_host names a monitor of cluster {theirs}, not of {ours}"),
-                    false,
+            PeerMsg::Refused { .. } if self.state.is_new() && self.links.of_other_clusters.insert(envelope.at) => {
+                let (name, at) = (&self.setup.name, envelope.at);
+                cx.log(
+                    Level::Warn,
+                    format!("mon.{name} cannot join {at}: it is a monitor of cluster {theirs}, not of {ours}"),
                 );
             }
             _ => {}
