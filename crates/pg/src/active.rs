@@ -473,7 +473,7 @@ impl Primary {
         if !self.peers.missing_requested.remove(&from) {
             return;
         }
-        // Even if its log does not join ours: when asked for an object, it sends the right version or none.
+        // Even if its log does not join ours: when asked for a certain version, it sends that or none.
         self.take_replica_log(pg, from, m);
         // Its notification is ignored if that comes later.
         self.note_if_stray(pg, env, from);

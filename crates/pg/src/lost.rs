@@ -18,6 +18,7 @@ use types::{EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, OsdId
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
 use crate::log::PgLog;
+use crate::log::UNKNOWN_PRIOR;
 use crate::object::OI_ATTR;
 use crate::pg::Pg;
 use crate::primary::Primary;
@@ -146,8 +147,8 @@ impl Primary {
             op: if back_to.is_some() { LogOp::LostRevert } else { LogOp::LostDelete },
             soid: soid.clone(),
             version,
-            // If the version is unknown, the object was last written before the log begins.
-            prior_version: if item.need.is_zero() { pg.log.tail } else { item.need },
+            // If the version is unknown, the object was last written before the log begins, if ever.
+            prior_version: if item.need.is_zero() { pg.log.tail.min(UNKNOWN_PRIOR) } else { item.need },
             rare: RareOfEntry { reverting_to: back_to.unwrap_or_default(), ..RareOfEntry::default() }.boxed(),
             mtime: env.now.wall,
             ..LogEntry::default()
@@ -278,7 +279,7 @@ impl PgCopy {
     }
 
     /// The write that created the object which has this version, if the log goes back so far.
-    fn created_at(&self, soid: &HObject, version: EVersion) -> Option<EVersion> {
+    pub(crate) fn created_at(&self, soid: &HObject, version: EVersion) -> Option<EVersion> {
         let entry = |version| self.log.find(version).filter(|e| e.soid == *soid && e.prior_version < e.version);
         let mut writes = std::iter::successors(entry(version), |e| entry(e.prior_version));
         writes.find(|e| e.prior_version.is_zero()).map(|e| e.version)

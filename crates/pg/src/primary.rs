@@ -89,6 +89,8 @@ pub(crate) struct Peers {
     pub leave_out_full: SortedSet<OsdId>,
     /// Those that would keep the PG while its primary is full and lacks objects.
     pub lead_for_full: SortedSet<OsdId>,
+    /// Those whose log does not join ours: their last update does not tell which of our writes they have.
+    pub diverged: SortedSet<OsdId>,
 }
 
 #[derive(Debug)]

@@ -57,7 +57,8 @@ pub fn export(store: &dyn ObjectRead, head: Head, out: impl Write) -> Result<Exp
     let mut file = Exporter { store, coll: Coll::Pg(id), out: Writer::new(out)?, unreadable: Vec::new() };
     file.out.put(&Frame::Head(head))?;
     file.metadata(id)?;
-    let newest: BTreeMap<&types::HObject, &LogEntry> = stored.log.entries().map(|e| (&e.soid, e)).collect();
+    let newest: BTreeMap<&types::HObject, &LogEntry> =
+        stored.log.entries().filter(|e| !e.is_error()).map(|e| (&e.soid, e)).collect();
     for_each_object(store, file.coll, |oid| file.object(oid, &newest))?;
     let unreadable = file.unreadable;
     Ok(Exported { totals: file.out.end()?, unreadable })

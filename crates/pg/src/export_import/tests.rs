@@ -321,3 +321,18 @@ fn clones_with_many_snapshots_are_imported_and_removed_a_few_at_a_time() {
     remove_pg(id(), &store, &mut submit).expect("removed");
     assert!(sizes.iter().all(|bytes| *bytes < 6_000_000), "{sizes:?}");
 }
+
+#[test]
+fn a_failed_write_is_not_the_version_of_a_skipped_object() {
+    let (mut store, big) = (a_pg(), oid("big", SNAP_HEAD));
+    let persist::Stored { mut info, past, mut log, mut missing, epoch, .. } = persist::read(id(), &store).unwrap();
+    log.append(LogEntry { op: types::LogOp::Error, soid: big.hobj.clone(), version: v(4), ..LogEntry::default() });
+    (info.last_update, info.last_complete) = (v(4), v(4));
+    let mut txn = Transaction::new();
+    let parts = Parts { id: id(), epoch, info: &info, past: &past, log: &mut log, missing: &mut missing };
+    persist::write(Dirty { info: true, big: true, ..Dirty::default() }, parts, &mut txn);
+    store.apply(&txn).unwrap();
+    store.make_attrs_unreadable(coll(), &big).unwrap();
+    let (copy, _) = imported(&exported(&store).0, usize::MAX);
+    assert_eq!(persist::read(id(), &copy).unwrap().missing.get(&big.hobj).unwrap().need, v(3));
+}

@@ -234,7 +234,12 @@ impl PgCopy {
                 Ok(None) if e.is_delete() => (),
                 _ if e.is_delete() => deleted.push(e.soid.clone()),
                 Ok(Some(have)) if have == e.version => (),
-                have => outdated.push((e.soid.clone(), e.version, have?.unwrap_or_default())),
+                have => {
+                    // A revert must not return to a deleted object, and will not have this log.
+                    let created = self.created_at(&e.soid, e.version).unwrap_or_default();
+                    let have = have?.filter(|have| *have >= created);
+                    outdated.push((e.soid.clone(), e.version, have.unwrap_or_default()));
+                }
             }
         }
         self.store_log();

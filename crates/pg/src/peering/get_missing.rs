@@ -79,6 +79,7 @@ impl Primary {
         self.peers.info.insert(from, info);
         self.peers.might_have_unfound.insert(from);
         self.peers.missing.insert(from, missing);
+        self.peers.diverged.extend((!joins).then_some(from));
         joins
     }
 

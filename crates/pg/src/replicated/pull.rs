@@ -98,13 +98,25 @@ impl Primary {
         lacks_it && !pg.missing.contains(&head) || self.peers.info.get(&osd).is_some_and(PgInfo::is_incomplete)
     }
 
+    /// Whether the version that an OSD sends may have been replaced, deleted or rolled back. A former member may not know that, and
+    /// the answer may be one to an earlier pull.
+    fn may_be_outdated(&self, pg: &PgCopy, from: OsdId, soid: &HObject, version: EVersion) -> bool {
+        match pg.log.newest(soid) {
+            Some(entry) => entry.is_delete() || entry.version != version,
+            None if pg.is_acting(from) => false,
+            None => {
+                version > pg.log.tail || self.peers.diverged.contains(&from) && !self.actingbackfill.contains(&from)
+            }
+        }
+    }
+
     fn pull_answered(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, mut push: PushOp) {
         let soid = push.soid.clone();
         let need = pg.missing.get(&soid).map(|item| item.need).unwrap_or_default();
         if push.version.is_zero() && self.push_refused(pg, env, from, &soid) {
             return;
         }
-        let is_stale = need.is_zero() && !pg.is_acting(from) && pg.is_superseded(&soid, push.version);
+        let is_stale = need.is_zero() && self.may_be_outdated(pg, from, &soid, push.version);
         let is_bad = push.before_progress.first && (is_stale || self.is_bad_copy(&push));
         if soid.is_snap() && self.may_have_old_head(pg, from, &soid) {
             let ours = pg.family(env, &soid);
@@ -254,11 +266,6 @@ impl Primary {
 }
 
 impl PgCopy {
-    /// Whether the log shows that this version of an object was replaced, deleted or rolled back. A former member may not know that.
-    fn is_superseded(&self, soid: &HObject, version: EVersion) -> bool {
-        self.log.newest(soid).map_or(version > self.log.tail, |e| e.is_delete() || e.version != version)
-    }
-
     pub(crate) fn pull_message(&self, pull: PullOp, max_bytes: u64) -> MOSDPGPull {
         MOSDPGPull {
             from: PgShard::from(self.whoami),
