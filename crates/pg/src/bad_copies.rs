@@ -239,18 +239,19 @@ impl PgCopy {
         self.stored_version(store, soid).ok().flatten().filter(|have| *have < need).unwrap_or_default()
     }
 
-    /// The version that our copy of an object should have, from the first source that still knows it.
+    /// The version that our copy of an object should have, from the first source that still knows it. The copy itself comes after
+    /// the log, because its disk may have lost a write.
     fn expected_version(&mut self, env: &Env, soid: &HObject) -> Option<EVersion> {
+        if let Some(entry) = self.log.newest(soid).filter(|e| e.is_update()) {
+            return Some(entry.version);
+        }
         let context = self.contexts.load(env.store, Coll::Pg(self.id), soid).map(|c| c.obs.oi.version);
         if let Some(version) = context.ok().filter(|v| !v.is_zero()) {
             return Some(version);
         }
         // A context needs the snapset as well, which may be what is damaged.
         let info = read_object_info(env.store, Coll::Pg(self.id), &soid.clone().into()).ok().flatten();
-        if let Some(oi) = info.filter(|oi| oi.soid == *soid) {
-            return Some(oi.version);
-        }
-        self.log.newest(soid).filter(|e| e.is_update()).map(|e| e.version)
+        info.filter(|oi| oi.soid == *soid).map(|oi| oi.version)
     }
 }
 

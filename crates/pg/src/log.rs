@@ -24,8 +24,9 @@ use crate::block_deque::BlockDeque;
 /// A merged PG remembers at most so many times as many requests as another one.
 const MERGED_DUPS_FACTOR: usize = 4;
 
-/// The prior version in an entry that gives up an object whose version is unknown. No write has it, and 0 would mean a new object.
-pub(crate) const UNKNOWN_PRIOR: EVersion = EVersion { epoch: 0, version: 1 };
+/// No write has this version. It stands for an unknown one where 0 has another meaning: as the prior version of an object that is
+/// given up (0: it is new), and in a pull for whatever an OSD has (0: only if it is up to date).
+pub(crate) const UNKNOWN_VERSION: EVersion = EVersion { epoch: 0, version: 1 };
 
 /// What the log remembers of a request that was carried out.
 #[derive(Debug, Clone, PartialEq)]

@@ -17,8 +17,7 @@ use types::{EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, OsdId
 
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::Env;
-use crate::log::PgLog;
-use crate::log::UNKNOWN_PRIOR;
+use crate::log::{PgLog, UNKNOWN_VERSION};
 use crate::object::OI_ATTR;
 use crate::pg::Pg;
 use crate::primary::Primary;
@@ -74,7 +73,7 @@ impl Primary {
             for soid in some {
                 match how {
                     Lost::Revert if self.keep_readable_copy(pg, env, soid) => (),
-                    Lost::Revert if self.retry_sources(pg, soid) => retried += 1,
+                    Lost::Revert if self.retry_sources(pg, env, soid) => retried += 1,
                     _ => entries.extend(self.give_up_object(pg, env, soid, how)),
                 }
             }
@@ -112,8 +111,21 @@ impl Primary {
     }
 
     /// Asks the other OSDs once more that could not send an object. `false` if there are none.
-    fn retry_sources(&mut self, pg: &PgCopy, soid: &HObject) -> bool {
+    fn retry_sources(&mut self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+        if self.exists_in_unknown_version(pg, env, soid) {
+            // No log tells what they have, so they are all asked.
+            for (osd, ..) in self.peers.known_copies(pg).filter(|(_, info, _)| !info.is_empty()) {
+                self.missing_loc.remove_location(soid, osd);
+            }
+        }
         self.missing_loc.retry_before_revert(soid, |osd| osd != pg.whoami && self.peers.info.contains_key(&osd))
+    }
+
+    /// If our store cannot even tell that an object exists, an old copy may be one of a deleted object.
+    pub(crate) fn exists_in_unknown_version(&self, pg: &PgCopy, env: &Env, soid: &HObject) -> bool {
+        soid.is_head()
+            && self.missing_loc.needs(soid).is_some_and(|item| item.need.is_zero())
+            && matches!(env.store.stat(pg.coll(), &soid.clone().into()), Ok(Some(_)))
     }
 
     /// A source could not send an object. Completes the operator's revert if that was the last attempt.
@@ -148,7 +160,7 @@ impl Primary {
             soid: soid.clone(),
             version,
             // If the version is unknown, the object was last written before the log begins, if ever.
-            prior_version: if item.need.is_zero() { pg.log.tail.min(UNKNOWN_PRIOR) } else { item.need },
+            prior_version: if item.need.is_zero() { pg.log.tail.min(UNKNOWN_VERSION) } else { item.need },
             rare: RareOfEntry { reverting_to: back_to.unwrap_or_default(), ..RareOfEntry::default() }.boxed(),
             mtime: env.now.wall,
             ..LogEntry::default()
@@ -184,14 +196,15 @@ impl Primary {
         let ours = pg.missing.get(soid).map(|i| (i.have, pg.whoami));
         let theirs = self.actingbackfill.iter().filter_map(|o| Some((self.peers.missing.get(o)?.get(soid)?.have, *o)));
         let former = self.held_by_former_members(pg, soid, need);
-        let mut held: Vec<_> = ours.into_iter().chain(theirs).chain(former).collect();
+        let mut held: Vec<_> =
+            ours.into_iter().chain(theirs).chain(former).chain(self.missing_loc.shown(soid)).collect();
         // A backfill target may have a copy from before the object was deleted.
         let created = pg.created_at(soid, need).unwrap_or_default();
         held.retain(|(v, _)| !v.is_zero() && *v >= created);
         held.sort_by_key(|(v, _)| std::cmp::Reverse(*v));
-        let tried = pg.version_to_fetch(need);
+        let tried: Vec<EVersion> = pg.reverted_to(need).collect();
         let has_failed = |(v, osd): &(EVersion, OsdId)| {
-            tried != need && *v >= tried && (*osd != pg.whoami || pg.stored_version(env.store, soid).is_err())
+            tried.contains(v) && (*osd != pg.whoami || pg.stored_version(env.store, soid).is_err())
         };
         let (mut failed, others): (Vec<_>, Vec<_>) = held.into_iter().partition(has_failed);
         failed.retain(|(_, osd)| self.actingbackfill.contains(osd));
@@ -276,6 +289,12 @@ impl PgCopy {
     /// that it was reverted to.
     pub(crate) fn version_to_fetch(&self, need: EVersion) -> EVersion {
         self.log.find(need).filter(|e| e.is_lost_revert()).map_or(need, |e| e.rare().reverting_to)
+    }
+
+    /// The versions that this write and those just before it have reverted to, if they are reverts.
+    fn reverted_to(&self, version: EVersion) -> impl Iterator<Item = EVersion> {
+        let revert = |version| self.log.find(version).filter(|e| e.is_lost_revert() && e.prior_version < e.version);
+        std::iter::successors(revert(version), move |e| revert(e.prior_version)).map(|e| e.rare().reverting_to)
     }
 
     /// The write that created the object which has this version, if the log goes back so far.

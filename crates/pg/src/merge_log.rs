@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use types::{EVersion, HObject, LogEntry, PgHistory, PgInfo, PgLogData};
 
-use crate::log::{PgLog, UNKNOWN_PRIOR};
+use crate::log::{PgLog, UNKNOWN_VERSION};
 use crate::missing::Missing;
 
 /// The logs cannot be merged: the peer sent an invalid log, or should not have been asked.
@@ -160,7 +160,7 @@ fn merge_divergent(
     let mut removed = Vec::new();
     for (soid, entries) in &by_object {
         let (first, last) = (&entries[0], &entries[entries.len() - 1]);
-        let need = if first.prior_version == UNKNOWN_PRIOR { EVersion::ZERO } else { first.prior_version };
+        let need = if first.prior_version == UNKNOWN_VERSION { EVersion::ZERO } else { first.prior_version };
         let in_store = missing.contains(soid) || !last.is_delete();
         let mut remove = |soid: &HObject| {
             if in_store {

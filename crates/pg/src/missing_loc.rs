@@ -36,6 +36,8 @@ struct Failures {
     ruled_out: SortedSet<OsdId>,
     /// Copies that can be read, but have a flaw such as a wrong digest. They are the last resort, in this order.
     doubtful: Vec<OsdId>,
+    /// Copies that may be outdated, with the versions that they have shown when they were asked for any.
+    shown: Vec<(EVersion, OsdId)>,
     /// An operator wants it reverted unless one of them can send it after all.
     revert_if_unfound: bool,
 }
@@ -46,8 +48,12 @@ impl Needed {
     }
 
     fn failures(&self) -> &Failures {
-        const NONE: &Failures =
-            &Failures { ruled_out: SortedSet::new(), doubtful: Vec::new(), revert_if_unfound: false };
+        const NONE: &Failures = &Failures {
+            ruled_out: SortedSet::new(),
+            doubtful: Vec::new(),
+            shown: Vec::new(),
+            revert_if_unfound: false,
+        };
         self.failures.as_deref().unwrap_or(NONE)
     }
 
@@ -168,7 +174,22 @@ impl MissingLoc {
         has_sources
     }
 
-    /// Whether all of these have failed again.
+    pub fn awaits_revert(&self, soid: &HObject) -> bool {
+        self.objects.get(soid).is_some_and(|object| object.failures().revert_if_unfound)
+    }
+
+    /// A copy that may be outdated has this version.
+    pub fn note_shown(&mut self, soid: &HObject, osd: OsdId, version: EVersion) {
+        if let Some(object) = self.objects.get_mut(soid) {
+            object.failures.get_or_insert_default().shown.push((version, osd));
+        }
+    }
+
+    pub fn shown(&self, soid: &HObject) -> impl Iterator<Item = (EVersion, OsdId)> {
+        self.objects.get(soid).into_iter().flat_map(|object| object.failures().shown.iter().copied())
+    }
+
+    /// Whether all sources that were retried before a revert have failed again.
     pub fn take_due_revert(&mut self, soid: &HObject) -> bool {
         self.objects.get_mut(soid).is_some_and(|o| o.is_unfound() && o.cancel_revert())
     }

@@ -4,7 +4,7 @@
 //! no error. Unlike Ceph, the primary also asks incomplete copies, such as a backfill target that still has its old objects.
 //! That is safe because they send exactly the version that they are asked for, or nothing.
 
-use types::{EVersion, HObject, OsdId, PgInfo};
+use types::{EVersion, HObject, MissingItem, OsdId, PgInfo};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
@@ -74,6 +74,22 @@ impl Primary {
         self.peers.info.iter().filter(may_have).map(|(osd, _)| *osd).collect()
     }
 
+    /// Whether an OSD has seen all writes to an object whose version is unknown.
+    pub(crate) fn is_up_to_date(&self, pg: &PgCopy, osd: OsdId, soid: &HObject) -> bool {
+        let (Some(info), Some(missing)) = (self.peers.info.get(&osd), self.peers.missing.get(&osd)) else {
+            return false;
+        };
+        pg.is_acting(osd) && !missing.contains(soid)
+            || may_hold(pg, info, missing, soid, EVersion::ZERO)
+                && *soid <= info.last_backfill
+                && !self.has_diverged(osd)
+    }
+
+    /// Whether an OSD's last update says nothing about the writes that it has.
+    pub(crate) fn has_diverged(&self, osd: OsdId) -> bool {
+        self.peers.diverged.contains(&osd) && !self.actingbackfill.contains(&osd)
+    }
+
     /// The version of an object on an OSD that has missed the write `need`, if the log tells.
     pub(crate) fn older_version_at(&self, pg: &PgCopy, osd: OsdId, soid: &HObject, need: EVersion) -> Option<EVersion> {
         let (info, missing) = match osd == pg.whoami {
@@ -105,5 +121,7 @@ impl Peers {
 }
 
 fn may_hold(pg: &PgCopy, info: &PgInfo, missing: &Missing, soid: &HObject, version: EVersion) -> bool {
-    !info.is_empty() && has_reached(info, soid, version, &pg.log) && !missing.contains(soid)
+    // It may wait for a write that was given up.
+    let has_it = |item: &MissingItem| !version.is_zero() && item.have == version && item.need > version;
+    !info.is_empty() && has_reached(info, soid, version, &pg.log) && missing.get(soid).is_none_or(has_it)
 }

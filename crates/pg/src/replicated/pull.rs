@@ -12,6 +12,7 @@ use super::piece::{Piece, PieceState, Transfer, has_sound_attrs, is_sane};
 use crate::awaited::Direction;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgOutput};
+use crate::log::UNKNOWN_VERSION;
 use crate::lost::revert_attrs;
 use crate::primary::Primary;
 use crate::replica::{Phase, Replica};
@@ -43,11 +44,9 @@ impl Primary {
         let sources = self.missing_loc.best_locations(soid, pg.whoami);
         // Spread the load over the sources, deterministically.
         let Some(from) = sources.get(soid.hash as usize % sources.len().max(1)).copied() else { return false };
-        // A source that lacks the object itself holds the version that it was reverted to.
-        let is_behind = self.peers.missing.get(&from).is_some_and(|m| m.contains(soid));
         let whole = ObjectRecoveryInfo {
             soid: soid.clone(),
-            version: if is_behind { pg.version_to_fetch(need) } else { need },
+            version: self.version_to_pull(pg, env, from, soid, need),
             size: u64::MAX,
             copy_subset: IntervalSet::from_iter([(0, u64::MAX)]),
             ..ObjectRecoveryInfo::default()
@@ -78,6 +77,17 @@ impl Primary {
         true
     }
 
+    fn version_to_pull(&self, pg: &PgCopy, env: &Env, from: OsdId, soid: &HObject, need: EVersion) -> EVersion {
+        let looks_for_any = self.missing_loc.awaits_revert(soid) && self.exists_in_unknown_version(pg, env, soid);
+        if looks_for_any && !self.is_up_to_date(pg, from, soid) {
+            return UNKNOWN_VERSION;
+        }
+        // A source that lacks the object itself holds the version that it was reverted to.
+        let lacks_it = self.peers.missing.get(&from).is_some_and(|m| m.contains(soid));
+        let awaits_backfill = self.backfill_targets.contains(&from) && !self.is_backfilled_at(from, soid);
+        if lacks_it || awaits_backfill { pg.version_to_fetch(need) } else { need }
+    }
+
     /// Pieces of objects that we pull arrive.
     pub(crate) fn on_push(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, m: MOSDPGPush) {
         if !pg.is_stale(from, m.map_epoch) && self.is_active() {
@@ -104,9 +114,7 @@ impl Primary {
         match pg.log.newest(soid) {
             Some(entry) => entry.is_delete() || entry.version != version,
             None if pg.is_acting(from) => false,
-            None => {
-                version > pg.log.tail || self.peers.diverged.contains(&from) && !self.actingbackfill.contains(&from)
-            }
+            None => version > pg.log.tail || self.has_diverged(from),
         }
     }
 
@@ -116,7 +124,13 @@ impl Primary {
         if push.version.is_zero() && self.push_refused(pg, env, from, &soid) {
             return;
         }
-        let is_stale = need.is_zero() && self.may_be_outdated(pg, from, &soid, push.version);
+        let wanted = self.recovery.pulled_from(&soid, from).map(|transfer| transfer.info.version);
+        if wanted == Some(UNKNOWN_VERSION) && push.before_progress.first && !push.version.is_zero() {
+            // Only a revert may use it.
+            self.missing_loc.note_shown(&soid, from, push.version);
+            return self.pull_failed(pg, env, &soid, from);
+        }
+        let is_stale = wanted == Some(EVersion::ZERO) && self.may_be_outdated(pg, from, &soid, push.version);
         let is_bad = push.before_progress.first && (is_stale || self.is_bad_copy(&push));
         if soid.is_snap() && self.may_have_old_head(pg, from, &soid) {
             let ours = pg.family(env, &soid);
@@ -282,7 +296,8 @@ impl PgCopy {
         let (soid, wanted) = (&pull.soid, pull.recovery_info.version);
         // The primary does not know the version any more: it wants that of the last write.
         let is_newest = wanted.is_zero() && !self.missing.contains(soid) && *soid <= self.info.last_backfill;
-        let Some(info) = self.push_info(env, soid).filter(|i| i.version == wanted || is_newest) else {
+        let takes_any = is_newest || wanted == UNKNOWN_VERSION;
+        let Some(info) = self.push_info(env, soid).filter(|i| i.version == wanted || takes_any) else {
             return PieceState::failed(&pull.recovery_info, &pull.recovery_progress);
         };
         let mut info = to_send(env, info, &pull);
