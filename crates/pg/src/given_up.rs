@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use node::Level;
 use os::ReadError;
 use types::errno::EIO;
-use types::{HObject, SNAP_HEAD};
+use types::{HObject, OsdReqId, SNAP_HEAD};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -28,7 +28,7 @@ use crate::rebuilt_snapset::{Reason, RebuiltSnapset};
 #[derive(Debug, Default)]
 pub(crate) struct GivenUp {
     pending: BTreeSet<HObject>,
-    /// These are tried again only for clients, so that they do not keep a repair from starting.
+    /// These are tried again only for clients and for trimming, so that they do not keep a repair from starting.
     unreadable: BTreeSet<HObject>,
 }
 
@@ -41,13 +41,14 @@ enum Obstacle {
 }
 
 impl GivenUp {
-    /// Those that an earlier primary may have left: their heads have not been written since.
+    /// Those that an earlier primary may have left: no client has written their heads since. The OSD's own writes, as by a
+    /// salvage, do not wait for the correction.
     pub fn of_log(log: &PgLog) -> Self {
         let mut pending = BTreeSet::new();
         for e in log.entries() {
             if is_given_up(e) {
                 pending.insert(e.soid.head());
-            } else if !e.is_error() {
+            } else if !e.is_error() && e.reqid != OsdReqId::default() {
                 pending.remove(&e.soid);
             }
         }
@@ -65,6 +66,10 @@ impl GivenUp {
     /// A reverted head has the overlaps of its time, and an operator may have replaced the data of a clone since.
     pub fn trusts_overlaps(&self, member: &HObject) -> bool {
         !self.contains(&member.head())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty() && self.unreadable.is_empty()
     }
 
     pub fn has_pending(&self) -> bool {
@@ -105,6 +110,11 @@ impl Primary {
             Err(Obstacle::Unreadable) => self.fail_op(pg, env, op, EIO),
         }
         None
+    }
+
+    /// Tries again to correct a family, if that has failed before. Whether it still cannot be read.
+    pub(crate) fn fails_to_correct(&mut self, pg: &mut PgCopy, env: &mut Env, head: &HObject) -> bool {
+        self.given_up.contains(head) && matches!(self.correct_family(pg, env, head), Err(Obstacle::Unreadable))
     }
 
     /// Corrects a family that no client has asked for. Whether there was one.

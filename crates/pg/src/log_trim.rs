@@ -40,7 +40,7 @@ impl Primary {
     /// within its size. A member that still has to be brought up to date does not hold this up, since what it lacks is
     /// known by now (Ceph: `calc_trim_to_aggressive`, which `pglog_hardlimit` asks for).
     pub(crate) fn next_trim_to(&self, pg: &PgCopy, cfg: &PgConfig) -> Option<EVersion> {
-        let extra = if self.given_up.has_pending() { cfg.pg_log_extra_max } else { 0 };
+        let extra = if self.given_up.is_empty() { 0 } else { cfg.pg_log_extra_max };
         let kept = cfg.pg_log_entries(pg.log.mean_name_len()) + extra;
         let count = pg.log.size().saturating_sub(kept).min(cfg.pg_log_trim_max);
         if count < cfg.pg_log_trim_min && cfg.pg_log_trim_max >= cfg.pg_log_trim_min {

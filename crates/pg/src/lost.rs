@@ -256,10 +256,10 @@ impl Primary {
         found
     }
 
-    /// The write after version `before` is on disk on all members. If it has reverts, recovery
-    /// [has waited](PgCopy::is_uncommitted_revert) for that.
-    pub(crate) fn reverts_committed(&mut self, pg: &mut PgCopy, env: &mut Env, before: EVersion) {
-        if pg.log.after(before).take_while(|e| e.version <= pg.last_update_ondisk).any(LogEntry::is_lost_revert) {
+    /// The write after version `before` is on disk on all members. If it gives up objects, recovery
+    /// [has waited](PgCopy::is_uncommitted_loss) for that.
+    pub(crate) fn losses_committed(&mut self, pg: &mut PgCopy, env: &mut Env, before: EVersion) {
+        if pg.log.after(before).take_while(|e| e.version <= pg.last_update_ondisk).any(is_given_up) {
             self.resume(pg, env);
         }
     }
@@ -304,10 +304,10 @@ impl PgCopy {
         writes.find(|e| e.prior_version.is_zero()).map(|e| e.version)
     }
 
-    /// Whether this write is a revert that may still turn out to be divergent. A copy that has carried it out is then removed,
-    /// and it may be the only one.
-    pub(crate) fn is_uncommitted_revert(&self, version: EVersion) -> bool {
-        version > self.last_update_ondisk && self.version_to_fetch(version) != version
+    /// Whether this write gives up an object, and may still turn out to be divergent. A copy that has carried out a revert is
+    /// then removed, and it may be the only one; a member that has deleted its copy without the entry would not miss it.
+    pub(crate) fn is_uncommitted_loss(&self, version: EVersion) -> bool {
+        version > self.last_update_ondisk && self.log.find(version).is_some_and(is_given_up)
     }
 
     /// A replica lacks an object that was given up as well.

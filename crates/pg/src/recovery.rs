@@ -327,7 +327,7 @@ impl Primary {
         let is_too_full = self.is_too_full_to_recover(pg, env);
         let next = match is_too_full {
             true if self.is_backfilling() => Vec::new(),
-            true => self.missed_deletes().take(slots as usize).cloned().collect(),
+            true => self.missed_deletes(pg).take(slots as usize).cloned().collect(),
             false => self.next_objects(pg, slots),
         };
         if is_too_full && next.is_empty() {
@@ -458,10 +458,10 @@ impl Primary {
     fn recover_object(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject) -> bool {
         let Some(item) = self.missing_loc.needs(soid) else { return false };
         let (need, is_delete) = (item.need, item.is_delete);
-        if is_delete {
-            self.recover_deletes(pg, env, soid, need)
-        } else if pg.is_uncommitted_revert(need) {
+        if pg.is_uncommitted_loss(need) {
             false
+        } else if is_delete {
+            self.recover_deletes(pg, env, soid, need)
         } else if pg.missing.contains(soid) {
             // If we have that version, our copy is bad.
             let is_old = pg.stored_version(env.store, soid).is_ok_and(|stored| stored != Some(need));
@@ -524,9 +524,10 @@ impl Primary {
 
     /// The deletes that members have missed, and that can start now. Unlike in Ceph, a full member does not stop them: it may
     /// be full only because it has missed them. Clones are left out, because a family has to be recovered in order.
-    pub(crate) fn missed_deletes(&self) -> impl Iterator<Item = &HObject> {
+    pub(crate) fn missed_deletes<'a>(&'a self, pg: &'a PgCopy) -> impl Iterator<Item = &'a HObject> {
         let deleted = self.missing_loc.all().filter(|(soid, item)| item.is_delete && soid.is_head());
         deleted
+            .filter(|(_, item)| !pg.is_uncommitted_loss(item.need))
             .map(|(soid, _)| soid)
             .filter(|soid| !self.recovery.is_recovering(soid) && !self.recovery.is_family_busy(soid))
     }
@@ -537,7 +538,7 @@ impl Primary {
         let more = match self.is_too_full_to_recover(pg, env) {
             // The oldest missing objects stay, and would hide the deletes behind them.
             true => {
-                let others = self.missed_deletes().filter(|soid| !soid.is_same_family(first)).take(DELETES - 1);
+                let others = self.missed_deletes(pg).filter(|soid| !soid.is_same_family(first)).take(DELETES - 1);
                 others.filter_map(|soid| Some((soid.clone(), self.missing_loc.needs(soid)?.need))).collect()
             }
             false => self.more_deletes(pg, first),
@@ -570,7 +571,8 @@ impl Primary {
             if more.len() + 1 == DELETES {
                 break;
             }
-            let delete = self.missing_loc.needs(soid).filter(|item| item.is_delete);
+            let delete =
+                self.missing_loc.needs(soid).filter(|item| item.is_delete && !pg.is_uncommitted_loss(item.need));
             if let Some(item) = delete
                 && !self.recovery.is_recovering(soid)
                 && !self.recovery.is_family_busy(soid)

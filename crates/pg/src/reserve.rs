@@ -127,7 +127,7 @@ impl Primary {
         if !self.needs_recovery(pg) {
             return self.recovery_done(pg, env);
         }
-        if self.is_too_full_to_recover(pg, env) && self.missed_deletes().next().is_none() {
+        if self.is_too_full_to_recover(pg, env) && self.missed_deletes(pg).next().is_none() {
             let until = Some(env.now.mono + env.cfg.recovery_retry_interval);
             return self.set_stage(pg, env, Stage::NotRecovering(Pause { why: Halt::TooFull, until }));
         }

@@ -430,13 +430,19 @@ impl Primary {
                 self.skip_clone(pg, env, clone, "no space for its large attributes; free some, and scrub the PG");
                 break;
             }
+            if self.fails_to_correct(pg, env, &head) {
+                let why = format!("its snapset must be corrected first; run `ceph pg repair {}`", pg.id.pgid);
+                self.skip_clone(pg, env, clone, &why);
+                break;
+            }
             if in_flight.is_empty() {
                 // Otherwise we would keep our slot for as long as the source of a copy is unavailable.
                 self.interrupt_copies(pg, env, |op| op.msg.hobj.is_same_family(clone));
             }
             // Clients that already wait go first, except before the first clone: otherwise we might never trim.
             let yields = !in_flight.is_empty() && pg.waiting.is_lock_wanted(&head);
-            if yields || self.scrub.repairs.awaits_lock(&head) || !pg.contexts.try_lock(&head, Lock::Write) {
+            let is_needed_first = self.scrub.repairs.awaits_lock(&head) || self.given_up.contains(&head);
+            if yields || is_needed_first || !pg.contexts.try_lock(&head, Lock::Write) {
                 locked = Some(head);
                 break;
             }

@@ -358,7 +358,7 @@ impl Primary {
                 self.drop_shut_out_watches(pg, env);
             }
         } else {
-            self.reverts_committed(pg, env, before);
+            self.losses_committed(pg, env, before);
         }
         self.trim_committed(pg, env, repop.tid);
         self.scrub.write_committed(env.now, repop.tid);

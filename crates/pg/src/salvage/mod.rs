@@ -255,6 +255,12 @@ impl Primary {
         if let Some(info) = attempt.as_ref().and_then(|attempt| attempt.reader.info()).filter(|_| soid.is_head()) {
             salvage.members.extend(info.ss.clones.iter().map(|snap| head.with_snap(*snap)));
         }
+        if soid.is_head() {
+            // A head that was given up does not list the clones that were made since.
+            salvage.members.extend(self.missing_loc.clones_of(head).map(|(clone, _)| clone.clone()));
+            salvage.members.sort();
+            salvage.members.dedup();
+        }
         salvage.replaced = matches!(outcome, Outcome::Restored | Outcome::Zeroed(_)).then_some(soid);
     }
 

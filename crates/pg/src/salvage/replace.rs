@@ -139,7 +139,7 @@ impl PgCopy {
     fn move_into_place(&mut self, env: &Env, mut info: ObjectRecoveryInfo, version: EVersion, lost: &IntervalSet) {
         if info.soid.is_snap() {
             // The source's head may be out of date.
-            info.ss = self.family(env, &info.soid);
+            info.ss = self.family_naming(env, &info.soid);
         }
         let after_progress = ObjectRecoveryProgress { data_complete: true, omap_complete: true, ..Default::default() };
         self.write_piece(env, PushOp { soid: info.soid.clone(), after_progress, ..PushOp::default() }, &info);
