@@ -25,7 +25,7 @@ const FILE_SYSTEMS: &[(&str, &str)] =
     &[("e2fsprogs", "command -v mkfs.ext4"), ("xfsprogs", "command -v mkfs.xfs"), ("btrfs-progs", "command -v btrfs")];
 
 /// The versions are fixed, so that a new one does not fail unrelated changes.
-const RUFF: &str = "ruff==0.17.8";
+const RUFF: &str = "ruff==0.17.9";
 /// Drives the browser, and brings its own Node.
 const PLAYWRIGHT: &str = "playwright==1.66.1";
 

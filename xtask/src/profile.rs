@@ -78,7 +78,7 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
     read().with_context(|| format!("cannot read {}", folder.display()))
 }
 
-/// For example `libLLVM-22-rust-1.95.0-stable.so`.
+/// For example `libLLVM-23-rust-1.100.1-stable.so`.
 fn is_llvm(file: &Path) -> bool {
     file.file_name().is_some_and(|name| {
         let name = name.to_string_lossy();

@@ -174,8 +174,7 @@ impl CryptoKey {
 
 /// The little-endian words of `bytes`, xored; what does not fill a word is left out.
 pub(crate) fn xor_words(bytes: &[u8]) -> u64 {
-    let words = bytes.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().expect("chunks of 8 bytes")));
-    words.fold(0, |sum, word| sum ^ word)
+    bytes.as_chunks().0.iter().fold(0, |sum, word| sum ^ u64::from_le_bytes(*word))
 }
 
 /// The answer to a server's challenge (Ceph: `cephx_calc_client_server_challenge`).

@@ -52,8 +52,8 @@ impl Session {
             m.seq as u32, // the lower half
         ];
         let mut block = [0; 32];
-        for (bytes, word) in block.chunks_exact_mut(4).zip(words) {
-            bytes.copy_from_slice(&word.to_le_bytes());
+        for (bytes, word) in block.as_chunks_mut::<4>().0.iter_mut().zip(words) {
+            *bytes = word.to_le_bytes();
         }
         xor_words(&self.key.digest(&block)[..32])
     }

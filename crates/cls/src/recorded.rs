@@ -10,7 +10,7 @@ const CALLS: &str = include_str!("../testdata/calls.txt");
 
 fn unhex(hex: &str) -> Vec<u8> {
     let digit = |b: u8| (b as char).to_digit(16).expect("hex") as u8;
-    hex.trim_matches('-').as_bytes().chunks_exact(2).map(|p| digit(p[0]) << 4 | digit(p[1])).collect()
+    hex.trim_matches('-').as_bytes().as_chunks::<2>().0.iter().map(|p| digit(p[0]) << 4 | digit(p[1])).collect()
 }
 
 /// Masks what differs between runs: UUIDs, and times within this range of seconds.

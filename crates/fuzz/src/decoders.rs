@@ -54,7 +54,7 @@ fn gunzip(packed: &[u8]) -> Vec<u8> {
 
 pub fn unhex(hex: &str) -> Vec<u8> {
     let digit = |b: u8| (b as char).to_digit(16).expect("our own test data is hex") as u8;
-    hex.trim().as_bytes().chunks_exact(2).map(|p| digit(p[0]) << 4 | digit(p[1])).collect()
+    hex.trim().as_bytes().as_chunks::<2>().0.iter().map(|p| digit(p[0]) << 4 | digit(p[1])).collect()
 }
 
 /// Decodes hex that is spread over several lines.

@@ -479,8 +479,8 @@ pub fn put_frame(tx: &mut TxQueue, codec: Codec, tag: Tag, head: &[u8], message:
 
 /// Appends the first `count` segments of a message, and writes their checksums to `crcs`.
 fn put_segments(tx: &mut TxQueue, m: &MessageFrame, count: usize, crcs: &mut [u8]) {
-    for (segment, crc) in [&m.front, &m.middle].into_iter().zip(crcs.chunks_exact_mut(4)).take(count) {
-        crc.copy_from_slice(&crc32c(u32::MAX, segment).to_le_bytes());
+    for (segment, crc) in [&m.front, &m.middle].into_iter().zip(crcs.as_chunks_mut().0).take(count) {
+        *crc = crc32c(u32::MAX, segment).to_le_bytes();
         tx.put_bytes(segment);
     }
     if count == SEGMENTS - 1 {

@@ -115,7 +115,7 @@ fn a_removed_image_is_kept_in_the_trash_if_the_options_say_so() {
     for name in ["one", "parent"] {
         create(&pool, name, OBJECT, &small()).expect("created");
     }
-    let on = |option: &str| Some("true").filter(|_| !option.ends_with("seconds"));
+    let on = |option: &str| (!option.ends_with("seconds")).then_some("true");
     let keep = Keep::configured(&pool, on).expect("options");
     assert_eq!(keep, Keep { all: Some(Duration::ZERO), parents: true });
     // The pool's options have precedence.

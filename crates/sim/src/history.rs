@@ -245,12 +245,12 @@ impl<'a> Search<'a> {
             attempt.first += 1;
         }
         let mut horizon = u64::MAX;
-        for n in attempt.first..self.events.len() {
-            if self.events[n].began > horizon {
+        for (n, event) in self.events.iter().enumerate().skip(attempt.first) {
+            if event.began > horizon {
                 break;
             }
             if !attempt.has(n)
-                && let Some((end, ..)) = self.events[n].ended
+                && let Some((end, ..)) = event.ended
             {
                 horizon = horizon.min(end);
             }
@@ -266,8 +266,7 @@ impl<'a> Search<'a> {
                 return true;
             }
             let mut moved = false;
-            for n in attempt.first..self.events.len() {
-                let event = self.events[n];
+            for (n, event) in self.events.iter().enumerate().skip(attempt.first) {
                 if event.began > horizon {
                     break;
                 }

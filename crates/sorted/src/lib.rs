@@ -12,5 +12,7 @@
 mod map;
 mod set;
 
+use workspace_hack as _;
+
 pub use map::{Entry, IntoIter, Iter, IterMut, Keys, OccupiedEntry, SortedMap, VacantEntry, Values};
 pub use set::SortedSet;

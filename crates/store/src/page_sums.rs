@@ -29,7 +29,7 @@ impl PageSums {
 
     /// Remembers the pages that are new, and returns the first of the others that has changed.
     fn changed(&self, first: usize, pages: &[u8]) -> Option<usize> {
-        (first..).zip(pages.chunks_exact(PAGE)).find_map(|(n, page)| {
+        (first..).zip(pages.as_chunks::<PAGE>().0).find_map(|(n, page)| {
             let found = crc32c(page).max(1);
             let mut sums = self.sums();
             if sums.len() <= n {

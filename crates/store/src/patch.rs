@@ -164,7 +164,7 @@ fn common_parts(old: &[u8], new: &[u8], bytes_max: usize) -> Option<Vec<Kept>> {
 
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     const STEP: usize = 256;
-    let whole = STEP * a.chunks_exact(STEP).zip(b.chunks_exact(STEP)).take_while(|(a, b)| a == b).count();
+    let whole = STEP * a.as_chunks::<STEP>().0.iter().zip(b.as_chunks::<STEP>().0).take_while(|(a, b)| a == b).count();
     whole + a[whole..].iter().zip(&b[whole..]).take_while(|(a, b)| a == b).count()
 }
 

@@ -84,7 +84,7 @@ pub const WRONG_CRC: &str = "crc32c is";
 
 /// Checks the data of blocks that are not compressed.
 pub fn verify(blocks: &[Block], data: &[u8]) -> Result<(), (usize, String)> {
-    for (i, (block, bytes)) in blocks.iter().zip(data.chunks_exact(BLOCK as usize)).enumerate() {
+    for (i, (block, bytes)) in blocks.iter().zip(data.as_chunks::<{ BLOCK as usize }>().0).enumerate() {
         let Block::Plain { phys, crc } = block else { continue };
         let got = crc32c(bytes);
         if got != *crc {

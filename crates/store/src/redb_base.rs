@@ -9,12 +9,11 @@
 //! - a page that is read again must match what was verified then, or written since ([`PageSums`]).
 
 use std::fmt;
-use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
-use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition, TableError};
+use redb::{BackendError, Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, TableError};
 
 use crate::crc::crc32c_of;
 use crate::device::{BlockDevice, read_repeatedly};
@@ -150,7 +149,7 @@ impl KvBase for RedbBase {
         let Some(rows) = view[table as usize].as_ref().filter(|_| from < to) else {
             return Ok(Box::new(std::iter::empty()));
         };
-        let rows = rows.range::<&[u8]>(from..to).map_err(db)?;
+        let rows = rows.range_owned(from..to).map_err(db)?;
         Ok(Box::new(rows.map(move |row| {
             let (key, value) = row.map_err(db)?;
             Ok((key.value().to_vec(), unseal(table, key.value(), value.value())?))
@@ -167,7 +166,7 @@ impl KvBase for RedbBase {
                 let mut rows = txn.open_table(definition(table)).map_err(db)?;
                 for id in changes.drops(table) {
                     let (from, to) = (id.to_be_bytes(), (id + 1).to_be_bytes());
-                    rows.retain_in::<&[u8], _>(&from[..]..&to[..], |_, _| false).map_err(db)?;
+                    rows.retain_in(&from[..]..&to[..], |_, _| false).map_err(db)?;
                 }
                 for (key, value) in changes.sorted_rows(table) {
                     match value {
@@ -229,24 +228,24 @@ impl KvBase for RedbBase {
 struct Backend(Arc<dyn BlockDevice>);
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read_at(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write_at(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write_at(offset, data)?)
     }
 }
 

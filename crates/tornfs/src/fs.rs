@@ -13,17 +13,15 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 
 use crate::file::{Fate, TornFile};
 
 const TTL: Duration = Duration::ZERO;
 const HANDLE: FileHandle = FileHandle(0);
-const FALLOC_KEEP_SIZE: i32 = 1;
-const FALLOC_ZERO: i32 = 2 | 16;
 /// Ranges are zeroed in pieces of this size.
 const ZERO_PIECE: u64 = 1 << 20;
 
@@ -218,10 +216,10 @@ impl State {
         Ok(self.file(ino)?.sync()?)
     }
 
-    fn allocate(&mut self, ino: INodeNo, offset: u64, length: u64, mode: i32) -> Result<(), Errno> {
+    fn allocate(&mut self, ino: INodeNo, offset: u64, length: u64, mode: FallocateFlags) -> Result<(), Errno> {
         let file = self.file(ino)?;
         let end = offset + length;
-        if mode & FALLOC_ZERO != 0 {
+        if mode.intersects(FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE) {
             let stop = end.min(file.len());
             let mut at = offset;
             while at < stop {
@@ -230,7 +228,7 @@ impl State {
                 at += piece;
             }
         }
-        if mode & FALLOC_KEEP_SIZE == 0 && end > file.len() {
+        if !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) && end > file.len() {
             file.resize(end)?;
         }
         Ok(())
@@ -298,33 +296,26 @@ impl Filesystem for TornFs {
         }
     }
 
-    fn setattr(
-        &self,
-        _: &Request,
-        ino: INodeNo,
-        _: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
-        reply: ReplyAttr,
-    ) {
+    fn setattr(&self, _: &Request, ino: INodeNo, changes: SetAttr, _: Option<FileHandle>, _: bool, reply: ReplyAttr) {
         let mut state = self.state();
-        let resized = size.map_or(Ok(()), |size| Ok(state.file(ino)?.resize(size)?));
+        let resized = changes.size.map_or(Ok(()), |size| Ok(state.file(ino)?.resize(size)?));
         match resized.and_then(|()| state.path(ino)).and_then(|path| state.entry(&path)) {
             Ok(attr) => reply.attr(&TTL, &attr),
             Err(e) => reply.error(e),
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let mut state = self.state();
         let made = state.child(parent, name).and_then(|path| {
             fs::create_dir(&path)?;
@@ -352,6 +343,7 @@ impl Filesystem for TornFs {
         newparent: INodeNo,
         newname: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let mut state = self.state();
@@ -359,7 +351,7 @@ impl Filesystem for TornFs {
         done(paths.and_then(|(from, to)| state.rename(from, to)), reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let mut state = self.state();
         if state.no_direct && flags.0 & libc::O_DIRECT != 0 {
             return reply.error(Errno::EINVAL);
@@ -370,8 +362,20 @@ impl Filesystem for TornFs {
         }
     }
 
-    fn create(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, _: i32, reply: ReplyCreate) {
-        match self.state().create(parent, name, mode) {
+    fn create(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyCreate,
+    ) {
+        match self.state().create(parent, name, mode.bits().into()) {
             Ok(attr) => reply.created(&TTL, &attr, Generation(0), HANDLE, FopenFlags::FOPEN_DIRECT_IO),
             Err(e) => reply.error(e),
         }
@@ -459,7 +463,7 @@ impl Filesystem for TornFs {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         done(self.state().allocate(ino, offset, length, mode), reply);

@@ -26,15 +26,14 @@ fn word(bytes: &[u8]) -> u32 {
 /// `ceph_str_hash_rjenkins`.
 pub fn rjenkins(text: &[u8]) -> u32 {
     let (mut a, mut b, mut c) = (GOLDEN, GOLDEN, 0_u32);
-    let mut chunks = text.chunks_exact(12);
-    for k in &mut chunks {
+    let (chunks, rest) = text.as_chunks::<12>();
+    for k in chunks {
         a = a.wrapping_add(word(&k[..4]));
         b = b.wrapping_add(word(&k[4..8]));
         c = c.wrapping_add(word(&k[8..]));
         mix(&mut a, &mut b, &mut c);
     }
     let mut tail = [0; 12];
-    let rest = chunks.remainder();
     tail[..rest.len()].copy_from_slice(rest);
     a = a.wrapping_add(word(&tail[..4]));
     b = b.wrapping_add(word(&tail[4..8]));

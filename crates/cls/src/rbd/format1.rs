@@ -56,11 +56,11 @@ impl Header {
         };
         let (snaps, names) = tail.split_at_checked(snaps_len as usize).ok_or(EIO)?;
         let mut names = names.split(|b| *b == 0);
-        let snap = |raw: &[u8]| {
+        let snap = |raw: &[u8; SNAP_LEN]| {
             let name = names.next().ok_or(EIO)?.into();
             Ok(Snap { id: u64_at(raw, 0), image_size: u64_at(raw, 8), name })
         };
-        let snaps = snaps.chunks_exact(SNAP_LEN).map(snap).collect::<Result<_>>()?;
+        let snaps = snaps.as_chunks().0.iter().map(snap).collect::<Result<_>>()?;
         Ok(Self { seq: u64_at(&fixed, SNAP_SEQ_AT), fixed, snaps })
     }
 

@@ -12,7 +12,7 @@ use types::osd_op::{OSD_OP_SIZE, op};
 
 fn unhex(s: &str) -> Bytes {
     let digit = |b: u8| (b as char).to_digit(16).expect("hex") as u8;
-    s.as_bytes().chunks_exact(2).map(|p| digit(p[0]) << 4 | digit(p[1])).collect::<Vec<u8>>().into()
+    s.as_bytes().as_chunks::<2>().0.iter().map(|p| digit(p[0]) << 4 | digit(p[1])).collect::<Vec<u8>>().into()
 }
 
 /// The messages that stand in the repository (see testdata/make.py).

@@ -194,7 +194,7 @@ pub struct Client {
 /// `bufferlist::append(std::istream&)`).
 fn without_empty_lines(text: &Bytes) -> Bytes {
     let lines = text.split(|b| *b == b'\n').filter(|line| !line.is_empty());
-    lines.flat_map(|line| line.iter().copied().chain([b'\n'])).collect()
+    lines.flat_map(|line| line.iter().copied().chain(*b"\n")).collect()
 }
 
 /// Whether the command is one of Ceph's Python modules.

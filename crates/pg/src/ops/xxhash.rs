@@ -18,17 +18,9 @@ fn round64(lane: u64, word: u64) -> u64 {
     lane.wrapping_add(word.wrapping_mul(P64[1])).rotate_left(31).wrapping_mul(P64[0])
 }
 
-fn word32(b: &[u8]) -> u32 {
-    u32::from_le_bytes(b[..4].try_into().expect("4 bytes"))
-}
-
-fn word64(b: &[u8]) -> u64 {
-    u64::from_le_bytes(b[..8].try_into().expect("8 bytes"))
-}
-
 /// XXH32.
 pub(super) fn xxh32(seed: u32, data: &[u8]) -> u32 {
-    let mut stripes = data.chunks_exact(16);
+    let (stripes, rest) = data.as_chunks::<16>();
     let mut h = if data.len() >= 16 {
         let mut lanes = [
             seed.wrapping_add(P32[0]).wrapping_add(P32[1]),
@@ -36,9 +28,9 @@ pub(super) fn xxh32(seed: u32, data: &[u8]) -> u32 {
             seed,
             seed.wrapping_sub(P32[0]),
         ];
-        for stripe in &mut stripes {
-            for (lane, word) in lanes.iter_mut().zip(stripe.chunks_exact(4)) {
-                *lane = round32(*lane, word32(word));
+        for stripe in stripes {
+            for (lane, word) in lanes.iter_mut().zip(stripe.as_chunks().0) {
+                *lane = round32(*lane, u32::from_le_bytes(*word));
             }
         }
         let rotated = lanes.iter().zip([1, 7, 12, 18]).map(|(l, r)| l.rotate_left(r));
@@ -47,11 +39,11 @@ pub(super) fn xxh32(seed: u32, data: &[u8]) -> u32 {
         seed.wrapping_add(P32[4])
     };
     h = h.wrapping_add(data.len() as u32);
-    let mut words = stripes.remainder().chunks_exact(4);
-    for w in &mut words {
-        h = h.wrapping_add(word32(w).wrapping_mul(P32[2])).rotate_left(17).wrapping_mul(P32[3]);
+    let (words, tail) = rest.as_chunks();
+    for w in words {
+        h = h.wrapping_add(u32::from_le_bytes(*w).wrapping_mul(P32[2])).rotate_left(17).wrapping_mul(P32[3]);
     }
-    for b in words.remainder() {
+    for b in tail {
         h = h.wrapping_add(u32::from(*b).wrapping_mul(P32[4])).rotate_left(11).wrapping_mul(P32[0]);
     }
     h = (h ^ h >> 15).wrapping_mul(P32[1]);
@@ -61,7 +53,7 @@ pub(super) fn xxh32(seed: u32, data: &[u8]) -> u32 {
 
 /// XXH64.
 pub(super) fn xxh64(seed: u64, data: &[u8]) -> u64 {
-    let mut stripes = data.chunks_exact(32);
+    let (stripes, rest) = data.as_chunks::<32>();
     let mut h = if data.len() >= 32 {
         let mut lanes = [
             seed.wrapping_add(P64[0]).wrapping_add(P64[1]),
@@ -69,9 +61,9 @@ pub(super) fn xxh64(seed: u64, data: &[u8]) -> u64 {
             seed,
             seed.wrapping_sub(P64[0]),
         ];
-        for stripe in &mut stripes {
-            for (lane, word) in lanes.iter_mut().zip(stripe.chunks_exact(8)) {
-                *lane = round64(*lane, word64(word));
+        for stripe in stripes {
+            for (lane, word) in lanes.iter_mut().zip(stripe.as_chunks().0) {
+                *lane = round64(*lane, u64::from_le_bytes(*word));
             }
         }
         let rotated = lanes.iter().zip([1, 7, 12, 18]).map(|(l, r)| l.rotate_left(r));
@@ -82,15 +74,14 @@ pub(super) fn xxh64(seed: u64, data: &[u8]) -> u64 {
         seed.wrapping_add(P64[4])
     };
     h = h.wrapping_add(data.len() as u64);
-    let mut words = stripes.remainder().chunks_exact(8);
-    for w in &mut words {
-        h = (h ^ round64(0, word64(w))).rotate_left(27).wrapping_mul(P64[0]).wrapping_add(P64[3]);
+    let (words, mut tail) = rest.as_chunks();
+    for w in words {
+        h = (h ^ round64(0, u64::from_le_bytes(*w))).rotate_left(27).wrapping_mul(P64[0]).wrapping_add(P64[3]);
     }
-    let mut tail = words.remainder();
-    if tail.len() >= 4 {
-        h = (h ^ u64::from(word32(tail)).wrapping_mul(P64[0])).rotate_left(23);
+    if let Some((word, rest)) = tail.split_first_chunk() {
+        h = (h ^ u64::from(u32::from_le_bytes(*word)).wrapping_mul(P64[0])).rotate_left(23);
         h = h.wrapping_mul(P64[1]).wrapping_add(P64[2]);
-        tail = &tail[4..];
+        tail = rest;
     }
     for b in tail {
         h = (h ^ u64::from(*b).wrapping_mul(P64[4])).rotate_left(11).wrapping_mul(P64[0]);

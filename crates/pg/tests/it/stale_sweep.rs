@@ -157,7 +157,7 @@ fn play(rng: &mut Rng, reverts: bool) {
             7 => trim_log(&mut c),
             8 => c.tick(Duration::from_secs(30)),
             9 if reverts => revert(&mut c, &mut objects),
-            10 => object.write(&mut c, Some("last").filter(|_| rng.below(2) == 0)),
+            10 => object.write(&mut c, (rng.below(2) == 0).then_some("last")),
             11 => c.make_attrs_unreadable_if(osd, object.name, |_| true),
             12 => c.scrub("repair", 1),
             13 => place(&mut c, vec![osd, 0]),

@@ -233,7 +233,7 @@ impl TreeBase {
     /// The state that the newest header refers to, and where it is.
     fn load(device: &dyn BlockDevice) -> Result<(Version, (Blob, u32)), KvError> {
         let pages = read_headers(device).map_err(unreadable)?;
-        let headers = pages.chunks_exact(PAGE).map(decode_header);
+        let headers = pages.as_chunks::<PAGE>().0.iter().map(|page| decode_header(page));
         if let Some(Err(e @ DecodeError::TooNew { .. })) =
             headers.clone().find(|h| matches!(h, Err(DecodeError::TooNew { .. })))
         {

@@ -212,8 +212,8 @@ impl Part {
 
     /// Each run, and whether it was taken.
     fn changes(&self) -> impl Iterator<Item = (Run, bool)> {
-        self.changes.as_chunks::<8>().0.chunks_exact(2).map(|change| {
-            let [first, blocks] = [change[0], change[1]].map(u64::from_le_bytes);
+        self.changes.as_chunks::<8>().0.as_chunks::<2>().0.iter().map(|change| {
+            let [first, blocks] = change.map(u64::from_le_bytes);
             ((first, blocks >> 1), blocks & 1 == 1)
         })
     }
