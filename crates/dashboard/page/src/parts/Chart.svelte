@@ -110,7 +110,7 @@
     <span class="title">{title}</span>
     {#each lines as line (line.name)}
       <span class="small">
-        <svg width="18" height="6" aria-hidden="true" class:second={line.dashed}><path d="M0 3h18" /></svg>
+        <svg width="18" height="6" aria-hidden="true" class={{ second: line.dashed }}><path d="M0 3h18" /></svg>
         <span class="quiet">{line.name}</span>
         {value(line)}
       </span>

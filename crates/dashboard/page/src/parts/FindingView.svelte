@@ -32,7 +32,7 @@
     <dl>
       {#each effects as [name, text] (name)}
         <dt>{name}</dt>
-        <dd class:quiet={text === "not affected"}>{sentence(text ?? "")}</dd>
+        <dd class={{ quiet: text === "not affected" }}>{sentence(text ?? "")}</dd>
       {/each}
     </dl>
     <ul class="commands">

@@ -204,7 +204,7 @@
 </p>
 
 {#if explained}
-  {@const of = explained.pg}
+  {const of = $derived(explained.pg)}
   <Dialog title="Placement group {of.id}" onclose={() => (explained = null)}>
     {#if explained.report}
       <p>{explained.report.summary}</p>

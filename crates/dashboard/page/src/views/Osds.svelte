@@ -53,10 +53,10 @@
       {#each disks as osd (osd.id)}
         <tr>
           <td>osd.{osd.id}</td>
-          <td class:bad={!osd.up || osd.full === "full"} class:warn={osd.up && (!osd.in || osd.full !== "")}>{stateOf(osd)}</td>
+          <td class={{ bad: !osd.up || osd.full === "full", warn: osd.up && (!osd.in || osd.full !== "") }}>{stateOf(osd)}</td>
           <td class="wide quiet">{osd.class}</td>
           <td class="number wide">{count(osd.pgs)}</td>
-          <td class="number" class:warn={isSlow(osd)}>
+          <td class={["number", { warn: isSlow(osd) }]}>
             {osd.up ? milliseconds(osd.commit_ms) : "–"}{isSlow(osd) ? " (slow)" : ""}
           </td>
           <td class="number">{percent(osd.used, osd.size)}</td>

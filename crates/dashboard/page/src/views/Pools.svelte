@@ -32,7 +32,7 @@
           <td class="name">{pool.name}</td>
           <td class="wide quiet">{pool.application || "–"}</td>
           <td class="number wide">{pool.copies}</td>
-          <td class="number" class:warn={pool.pgs_clean < pool.pgs}>
+          <td class={["number", { warn: pool.pgs_clean < pool.pgs }]}>
             {pool.pgs_clean < pool.pgs ? `${count(pool.pgs_clean)} of ${count(pool.pgs)}` : `all ${count(pool.pgs)}`}
           </td>
           <td class="number wide">{count(pool.objects)}</td>
