@@ -297,6 +297,7 @@ impl MonSession {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use types::UTime;
@@ -358,6 +359,6 @@ mod tests {
             assert_eq!(logins.with_new_id(0), Ok(Duration::from_secs(3)));
         }
         assert_eq!(logins.with_new_id(4100), Ok(Lifetimes::default().service));
-        assert!(matches!(logins.with_new_id(4101), Err(Refusal::SuperfluousTicket(_))));
+        assert_matches!(logins.with_new_id(4101), Err(Refusal::SuperfluousTicket(_)));
     }
 }

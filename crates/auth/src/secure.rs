@@ -209,6 +209,8 @@ fn part_lens(segments: &[u32]) -> (usize, usize) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn client_and_server() -> ((Sealer, Opener), (Sealer, Opener)) {
@@ -256,9 +258,6 @@ mod tests {
         assert_eq!(read(&mut client_and_server().1.1, &second), Err(FrameError::Tag));
         assert!(read(&mut opener, &first).is_ok());
         assert_eq!(read(&mut opener, &first), Err(FrameError::Tag));
-        assert!(matches!(
-            read(&mut client_and_server().1.1, &first[..first.len() - 1]),
-            Err(FrameError::Length { .. })
-        ));
+        assert_matches!(read(&mut client_and_server().1.1, &first[..first.len() - 1]), Err(FrameError::Length { .. }));
     }
 }

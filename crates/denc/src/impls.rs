@@ -216,6 +216,8 @@ impl<A: Decode, B: Decode> Decode for (A, B) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::{from_bytes, to_bytes};
 
@@ -251,7 +253,7 @@ mod tests {
         e.versioned(1, 1, |e| e.u16(7));
         e.u64(1);
         let mut d = Decoder::new(e.finish());
-        assert!(matches!(d.versioned("t", 1, |d, _| d.u32()), Err(DecodeError::Short { .. })));
+        assert_matches!(d.versioned("t", 1, |d, _| d.u32()), Err(DecodeError::Short { .. }));
     }
 
     #[test]

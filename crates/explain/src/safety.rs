@@ -320,6 +320,8 @@ pub fn repair(f: &Facts, pg: PgId) -> Safety {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::command::Command;
     use crate::facts::Hang;
@@ -330,11 +332,9 @@ mod tests {
     fn copies_that_must_stay_on_a_host_need_space_there() {
         let out =
             |hosts, used| out(&Lab { hosts, osds_per_host: 2, used, domain: "host", ..Lab::default() }.facts(), 0);
-        assert!(
-            matches!(&out(3, 50), Safety::No(why) if why.contains("must stay on the same host")),
+        assert_matches!(&out(3, 50), Safety::No(why) if why.contains("must stay on the same host"),
             "{:?}",
-            out(3, 50)
-        );
+            out(3, 50));
         assert!(out(3, 40).is_yes(), "{:?}", out(3, 40));
         assert!(out(6, 50).is_yes(), "other hosts can take them: {:?}", out(6, 50));
     }

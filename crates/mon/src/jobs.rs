@@ -330,6 +330,7 @@ impl Mon {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use messages::MOSDMarkMeDown;
@@ -375,8 +376,9 @@ mod tests {
         let cx = &mut Cx { now: NOW, store: &store, out: &mut Vec::new(), job_output: Vec::new() };
         mon.on_leader_request(cx, 7, 1, LeaderRequest::Message { client, msg });
         mon.maintain(cx);
-        assert!(
-            matches!(&cx.job_output[..], [JobOutput::Message(..), JobOutput::Reply(_, LeaderReply::Done)]),
+        assert_matches!(
+            &cx.job_output[..],
+            [JobOutput::Message(..), JobOutput::Reply(_, LeaderReply::Done)],
             "{:?}",
             cx.job_output
         );

@@ -192,6 +192,8 @@ fn keys(who: &Identity) -> Vec<(Space, String, Bytes)> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use os::MemStore;
 
@@ -249,7 +251,7 @@ mod tests {
         let mut map: OsdMap = decode(2, &theirs.full[&2]).expect("a map");
         map.modified.sec += 1;
         theirs.full.insert(2, map.encode_canonical());
-        assert!(matches!(ours.add(theirs), Err(Fork { epoch: 2, .. })));
+        assert_matches!(ours.add(theirs), Err(Fork { epoch: 2, .. }));
         assert_eq!(ours.full.len(), 2);
         assert_eq!((ours.add(found()), ours.full.len()), (Ok(()), 3));
     }
@@ -267,7 +269,7 @@ mod tests {
     #[test]
     fn another_cluster_s_maps_are_refused() {
         let other = Identity { fsid: Uuid([8; 16]), ..who() };
-        assert!(matches!(rebuild(&found(), &other), Err(RebuildError::OtherCluster { epoch: 3, .. })));
+        assert_matches!(rebuild(&found(), &other), Err(RebuildError::OtherCluster { epoch: 3, .. }));
     }
 
     #[test]

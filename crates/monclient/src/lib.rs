@@ -406,6 +406,8 @@ fn replaces(new: &Body, earlier: &Body) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use messages::MOSDFailure;
     use types::UTime;
@@ -453,9 +455,9 @@ mod tests {
         assert!(c.connected(ConnId(1), &mon(0), &mut out));
         c.leave(at(2), &mut out);
         c.wake(at(3), &mut out);
-        assert!(matches!(out.last(), Some(Output::Close { conn: ConnId(1) })), "{out:?}");
+        assert_matches!(out.last(), Some(Output::Close { conn: ConnId(1) }), "{out:?}");
         c.wake(at(5), &mut out);
-        assert!(matches!(out.last(), Some(Output::Send { to: Dest::Peer { name, .. }, .. }) if *name == mon(1).name));
+        assert_matches!(out.last(), Some(Output::Send { to: Dest::Peer { name, .. }, .. }) if *name == mon(1).name);
     }
 
     #[test]
@@ -475,8 +477,8 @@ mod tests {
         c.wake(at(1) /* too early */, &mut out);
         assert!(out.is_empty());
         c.wake(at(9), &mut out);
-        assert!(matches!(&out[..], [Output::ClosePeer { .. }, Output::Send { to: Dest::Peer { name, .. }, .. }]
-            if *name == EntityName::mon(1)));
+        assert_matches!(&out[..], [Output::ClosePeer { .. }, Output::Send { to: Dest::Peer { name, .. }, .. }]
+            if *name == EntityName::mon(1));
     }
 
     #[test]
@@ -512,7 +514,7 @@ mod tests {
             c.wake(at(16), &mut out);
             assert!(out.iter().any(|o| matches!(o, Output::Close { conn: ConnId(1) })));
             let next = EntityName::mon(mons - 1);
-            assert!(matches!(out.last(), Some(Output::Send { to: Dest::Peer { name, .. }, .. }) if *name == next));
+            assert_matches!(out.last(), Some(Output::Send { to: Dest::Peer { name, .. }, .. }) if *name == next);
         }
     }
 
@@ -524,8 +526,8 @@ mod tests {
         c.subscribe("osdmap", 1, false);
         out.clear();
         assert!(c.connected(ConnId(1), &mon(0), &mut out));
-        assert!(matches!(&out[..], [Output::Send { msg: Message { body: Body::MMonSubscribe(m), .. }, .. }]
-            if m.what.contains_key("osdmap")));
+        assert_matches!(&out[..], [Output::Send { msg: Message { body: Body::MMonSubscribe(m), .. }, .. }]
+            if m.what.contains_key("osdmap"));
     }
 
     #[test]

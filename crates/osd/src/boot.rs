@@ -237,6 +237,8 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use messages::{Body, Message};
     use monclient::{MonAddr, MonClient};
     use node::{ConnId, Peer};
@@ -331,11 +333,11 @@ mod tests {
         let (mut osd, _) = learn(osd, &store, exists, 1);
         open_session(&mut osd);
         osd.try_boot(&mut Cx { now: at(1), store: &store, out: &mut Vec::new() });
-        assert!(matches!(osd.state, State::Booting { epoch: 2, .. }));
+        assert_matches!(osd.state, State::Booting { epoch: 2, .. });
         let mut earlier = Incremental::new(Uuid::default(), 3);
         earlier.new_up_client.insert(0, EntityAddrVec::default());
         let (osd, _) = learn(osd, &store, earlier, 2);
-        assert!(matches!(osd.state, State::Booting { epoch: 3, .. }));
+        assert_matches!(osd.state, State::Booting { epoch: 3, .. });
     }
 
     #[test]

@@ -59,6 +59,8 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::testing::{at, osd};
 
@@ -72,7 +74,7 @@ mod tests {
                 r#"{"prefix":"compact","format":"json"}"#,
             );
         }
-        assert!(matches!(std::mem::take(&mut out)[..], [Output::Compact]));
+        assert_matches!(std::mem::take(&mut out)[..], [Output::Compact]);
         osd.reply_if_compacted(&mut Cx { now: at(4), store: &store, out: &mut out });
         let [Output::AdminReply { id: 1, body: first }, Output::AdminReply { id: 2, body: second }] = &out[..] else {
             panic!("{out:?}")

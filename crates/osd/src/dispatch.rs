@@ -226,6 +226,8 @@ fn is_between_daemons(msg: &Message) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use messages::{MCommand, MOSDOp, MOSDPGNotify2, MOSDPing, MOSDRepOp};
     use node::{Node as _, Output};
     use osdmap::Incremental;
@@ -336,7 +338,7 @@ mod tests {
         let notify = PgNotify { query_epoch: 2, epoch_sent: 2, info: info.clone(), ..PgNotify::default() };
         let log = messages::MOSDPGLog { epoch: 2, query_epoch: 2, info, ..Default::default() };
         for answer in [MOSDPGNotify2 { spgid: absent(), notify }.into(), log.into()] {
-            assert!(matches!(pg::stray_message(&mut osd.env(cx, &map), &answer, None), Stray::Ignore));
+            assert_matches!(pg::stray_message(&mut osd.env(cx, &map), &answer, None), Stray::Ignore);
         }
     }
 

@@ -396,6 +396,8 @@ fn one_map(before: &OsdMap, epoch: Epoch, m: &MOSDMap) -> Result<(OsdMap, Bytes,
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use os::MemStore;
 
     use super::*;
@@ -420,7 +422,7 @@ mod tests {
         let shared = Maps::load(&store).unwrap().unwrap().share(&store, 1, 1).unwrap();
         assert!(shared.maps.keys().eq([&2]) && shared.incremental_maps.keys().eq([&3, &4]));
         store.make_data_unreadable(Coll::Meta, &inc_object(3)).unwrap();
-        assert!(matches!(Maps::load(&store), Err(MapError::Read { what, .. }) if what == "osdmap.4"));
+        assert_matches!(Maps::load(&store), Err(MapError::Read { what, .. }) if what == "osdmap.4");
     }
 
     #[test]

@@ -131,6 +131,8 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use messages::MOSDMap;
     use node::{Node, Output};
     use os::Coll;
@@ -162,7 +164,7 @@ mod tests {
                 false => osd.create_pg(cx, id, EarlyHistory::new(id, 2, UTime::default())),
             }
             assert!(osd.pgs.is_empty() && osd.pg_out.is_empty());
-            assert!(matches!(out.last(), Some(Output::Exit { code: 1 })), "{out:?}");
+            assert_matches!(out.last(), Some(Output::Exit { code: 1 }), "{out:?}");
         }
     }
 

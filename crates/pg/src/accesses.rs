@@ -221,6 +221,8 @@ fn of_pull(coll: Coll, PullOp { soid, recovery_info, recovery_progress }: &PullO
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use denc::to_bytes;
     use messages::{MOSDPGPull, MOSDPGPush};
@@ -320,7 +322,7 @@ mod tests {
         let (store, scan) =
             (store(), || MOSDPGScan { op: MOSDPGScan::GET_DIGEST, begin: HObject::min(), ..MOSDPGScan::default() });
         let cold = ColdStore { store: &store, would_wait: &|_| true };
-        assert!(matches!(of(&cold, scan())[..], [Access { kind: AccessKind::List { .. }, .. }]));
+        assert_matches!(of(&cold, scan())[..], [Access { kind: AccessKind::List { .. }, .. }]);
         let listed = ColdStore { store: &store, would_wait: &|access| access.kind == AccessKind::Attrs };
         assert_eq!(of(&listed, scan()), [on(SNAP_HEAD, AccessKind::Attrs)]);
     }

@@ -635,6 +635,8 @@ impl Node for Client {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use os::MemStore;
     use types::{EntityAddrVec, UTime};
 
@@ -651,10 +653,10 @@ mod tests {
         give(&mut client, Input::Start);
         let (name, addrs) = (EntityName::mon(0), EntityAddrVec::default());
         give(&mut client, Input::Denied { via: Endpoint::Public, name, addrs, errno: errno::EOPNOTSUPP });
-        assert!(matches!(client.next_reply(), Some((id, Reply::Failed(errno::EACCES))) if id == first));
+        assert_matches!(client.next_reply(), Some((id, Reply::Failed(errno::EACCES))) if id == first);
         let second = client.submit(Request::LatestMap);
         give(&mut client, Input::Continue);
-        assert!(matches!(client.next_reply(), Some((id, Reply::Failed(errno::EACCES))) if id == second));
+        assert_matches!(client.next_reply(), Some((id, Reply::Failed(errno::EACCES))) if id == second);
     }
 
     #[test]
@@ -705,7 +707,7 @@ mod tests {
         assert!(commands_after(&mut client, at(1), Input::Start).is_empty());
         client.submit(Request::MonCommand { cmd: "in time".to_owned(), data: Bytes::new() });
         assert!(commands_after(&mut client, at(7), Input::Wake).is_empty());
-        assert!(matches!(client.next_reply(), Some((id, Reply::Failed(errno::ETIMEDOUT))) if id == late));
+        assert_matches!(client.next_reply(), Some((id, Reply::Failed(errno::ETIMEDOUT))) if id == late);
         let peer = crate::testing::peer(EntityName::mon(0));
         let connected = Input::Connected { conn: ConnId(1), via: Endpoint::Public, peer, incoming: false };
         assert_eq!(commands_after(&mut client, at(8), connected), ["in time"]);

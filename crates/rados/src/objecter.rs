@@ -563,6 +563,8 @@ fn message(p: &Pending, hobj: HObject, map_epoch: Epoch) -> MOSDOp {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use messages::Body;
     use osdmap::Incremental;
     use types::{SnapContext, UTime};
@@ -607,6 +609,6 @@ mod tests {
             let backoff = MOSDBackoff { pgid, map_epoch: 1, op, id: 1, begin: head.clone(), end: head.clone() };
             objecter.backoff(ConnId(1), backoff, &mut out);
         }
-        assert!(matches!(out.last(), Some(Output::Send { msg: Message { body: Body::MOSDOp(_), .. }, .. })), "{out:?}");
+        assert_matches!(out.last(), Some(Output::Send { msg: Message { body: Body::MOSDOp(_), .. }, .. }), "{out:?}");
     }
 }

@@ -120,6 +120,7 @@ impl Silence {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Arc;
 
     use bytes::Bytes;
@@ -266,7 +267,7 @@ mod tests {
         assert_eq!(client.reset(at(60)), 1);
         let mut out = Vec::new();
         client.0.check_silence(at(2 * HOUR), &mut out);
-        assert!(matches!(&out[..], [Output::ClosePeer { .. }]), "{out:?}");
+        assert_matches!(&out[..], [Output::ClosePeer { .. }], "{out:?}");
         assert_eq!(sent(|out| client.0.wake(at(2 * HOUR + 1), out)), 0);
         assert_eq!(client.latest(at(2 * HOUR + 1), 1), 1);
     }

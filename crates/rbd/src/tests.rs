@@ -1,6 +1,7 @@
 //! Whole images on a cluster in memory: their data is compared with a plain buffer, and their object maps with what
 //! `rbd object-map check` expects.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -292,7 +293,7 @@ fn play(options: &CreateOptions, of_clone: bool, seed: u64) {
             }
             (13, _) if of_clone && step > 90 => {
                 let flattened = image.flatten(&quiet);
-                assert!(matches!(flattened, Ok(()) | Err(EINVAL)), "{flattened:?}");
+                assert_matches!(flattened, Ok(()) | Err(EINVAL));
             }
             _ => {}
         }

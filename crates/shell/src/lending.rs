@@ -201,6 +201,8 @@ impl Lending {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use msgr::LinkError;
 
     use super::*;
@@ -219,7 +221,7 @@ mod tests {
         assert!(lending.next_report(|| true).is_none() && lending.paused_sessions() == 2);
         lending.set_paused(false);
         for tid in [10, 20, 11, 21, 12, 13] {
-            assert!(matches!(lending.next_report(|| true), Some(Report::Message { msg, .. }) if msg.tid == tid));
+            assert_matches!(lending.next_report(|| true), Some(Report::Message { msg, .. }) if msg.tid == tid);
         }
         assert!(lending.reports.is_empty() && lending.turns.is_empty());
     }
@@ -236,10 +238,10 @@ mod tests {
             let worker = lending.lend(conn, LinkId(conn.0));
             lending.receive(worker, Reports { reports, ..Reports::default() });
         }
-        assert!(matches!(lending.next_report(|| false), Some(Report::Lost { conn, .. }) if conn == a));
+        assert_matches!(lending.next_report(|| false), Some(Report::Lost { conn, .. }) if conn == a);
         lending.forget(a);
         assert!(lending.next_report(|| false).is_none());
-        assert!(matches!(lending.next_report(|| true), Some(Report::Message { conn, .. }) if conn == b));
+        assert_matches!(lending.next_report(|| true), Some(Report::Message { conn, .. }) if conn == b);
         assert!(lending.next_report(|| false).is_none());
         assert_eq!([lending.workers[0].taken, lending.workers[1].taken], [9, 9]);
     }

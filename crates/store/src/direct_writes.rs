@@ -154,6 +154,8 @@ impl DirectWrites {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
 
     use super::*;
@@ -224,7 +226,7 @@ mod tests {
         std::thread::scope(|scope| {
             let waits = scope.spawn(|| data.write_before(end, &SimDevice::default()));
             data.fail();
-            assert!(matches!(waits.join().unwrap(), Err(None)));
+            assert_matches!(waits.join().unwrap(), Err(None));
         });
     }
 }

@@ -213,6 +213,8 @@ fn advice(remedy: Remedy, superblock: &Superblock, disk: &str, is_raw: bool) -> 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use os::{Coll, ObjectRead, Transaction, TxOp};
     use types::{GHObject, HObject, Uuid};
@@ -337,7 +339,7 @@ mod tests {
     #[test]
     fn wrong_numbers_of_owners_keep_a_store_closed_until_they_are_counted_again() {
         let disk = disk_with_owners(one_more);
-        assert!(matches!(open(&disk), Err(OpenError::Miscounted { first: 0, last: 127 })));
+        assert_matches!(open(&disk), Err(OpenError::Miscounted { first: 0, last: 127 }));
         assert_eq!(repair_disk(&disk), (1, 0));
         assert_eq!(open(&disk).unwrap().read(Coll::Meta, &object("b"), 0, 1).unwrap().unwrap(), &[7][..]);
     }

@@ -681,6 +681,8 @@ mod large_disk_tests;
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::Bytes;
     use os::{Coll, ObjectRead, TxOp};
     use types::{GHObject, HObject};
@@ -763,7 +765,7 @@ mod tests {
         let known = || store.reader.shared.read_state().layers.scanned().keys(kv::Table::Object, &first, &end);
         assert_eq!(known(), Some(Vec::new()));
         submit(vec![TxOp::Touch { coll, oid: object(7) }]).unwrap();
-        assert!(matches!(submit(vec![TxOp::RmColl { coll }]), Err(SubmitError::Refused(_))));
+        assert_matches!(submit(vec![TxOp::RmColl { coll }]), Err(SubmitError::Refused(_)));
         assert_eq!(known().map(|keys| keys.len()), Some(1));
         submit(vec![TxOp::Remove { coll, oid: object(7) }, TxOp::RmColl { coll }]).unwrap();
     }
@@ -829,7 +831,7 @@ mod tests {
         let (touch, remove) = (TxOp::Touch { coll, oid: object(0) }, TxOp::Remove { coll, oid: object(0) });
         let ops = vec![TxOp::MkColl { coll, bits: 0 }, touch.clone(), remove, TxOp::RmColl { coll }, touch];
         let refused = store.submit(0, &Transaction { ops });
-        assert!(matches!(refused, Err(SubmitError::Refused(os::ApplyError::NoCollection(_)))));
+        assert_matches!(refused, Err(SubmitError::Refused(os::ApplyError::NoCollection(_))));
     }
 
     #[test]
@@ -933,7 +935,7 @@ mod tests {
         drop(applying);
         drop(store);
         fs::remove_dir_all(&dir).unwrap();
-        assert!(matches!(event, Ok(StoreEvent::Committed(tokens)) if tokens == [7]));
+        assert_matches!(event, Ok(StoreEvent::Committed(tokens)) if tokens == [7]);
     }
 
     #[test]

@@ -217,6 +217,8 @@ pub fn lock(dir: &Path) -> Result<File, SuperblockError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -228,13 +230,13 @@ mod tests {
         assert_eq!(Superblock::from_text(&text).unwrap(), sb);
         let older = Superblock { log_tag: None, ..sb };
         assert_eq!(Superblock::from_text(&older.to_text()).unwrap(), older);
-        assert!(matches!(Superblock::from_text(&text.replace("= 3", "= 4")), Err(SuperblockError::Damaged(_))));
+        assert_matches!(Superblock::from_text(&text.replace("= 3", "= 4")), Err(SuperblockError::Damaged(_)));
         for format in ["1", "8", "70", ""] {
             let other = text.replace("format 7", &format!("format {format}"));
-            assert!(matches!(Superblock::from_text(&other), Err(SuperblockError::OtherFormatOrDamaged(_))), "{format}");
+            assert_matches!(Superblock::from_text(&other), Err(SuperblockError::OtherFormatOrDamaged(_)), "{format}");
             let body = other.split("crc32c").next().unwrap();
             let intact = format!("{body}crc32c = {:08x}\n", crc32c(body.as_bytes()));
-            assert!(matches!(Superblock::from_text(&intact), Err(SuperblockError::OtherFormat(_))), "{format}");
+            assert_matches!(Superblock::from_text(&intact), Err(SuperblockError::OtherFormat(_)), "{format}");
         }
     }
 }

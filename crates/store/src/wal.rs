@@ -542,6 +542,8 @@ fn body_hash(body: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use os::{Coll, Transaction, TxOp};
 
     use super::*;
@@ -564,7 +566,7 @@ mod tests {
     fn data_of_a_client_does_not_pass_for_a_batch() {
         open_after_forgery(|new| new).unwrap();
         let as_format_6 = open_after_forgery(|new| Superblock { log_tag: None, ..new });
-        assert!(matches!(as_format_6, Err(OpenError::Wal(WalError::Damaged { .. }))), "the forgery is not valid");
+        assert_matches!(as_format_6, Err(OpenError::Wal(WalError::Damaged { .. })), "the forgery is not valid");
     }
 
     /// Opens a store to which a client has written a batch for the next round.

@@ -394,6 +394,8 @@ impl PoolStat {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -408,6 +410,6 @@ mod tests {
         };
         assert_eq!(decode(20, 0), Ok(new));
         assert_eq!(decode(19, 8), Ok(old));
-        assert!(matches!(decode(20, 8), Err(DecodeError::Short { .. })));
+        assert_matches!(decode(20, 8), Err(DecodeError::Short { .. }));
     }
 }

@@ -1,5 +1,7 @@
 //! Peers that lie, repeat, cut and change what they send.
 
+use std::assert_matches;
+
 use auth::caps;
 use auth::{
     Acceptor, Answer, AuthorizerError, Client, ClientError, CryptoKey, EntityType, Hello, KeyType, Keyring, Random,
@@ -41,7 +43,7 @@ fn a_wrong_key_is_refused_by_both_sides() {
     let mut accomplice = Client::new(client.entity().clone(), key, &[]);
     let proof = accomplice.answer(challenge, &mut monitor.random).unwrap();
     let (payload, _) = false_monitor.handle(&mut session, proof, 0).unwrap();
-    assert!(matches!(client.finish(1, payload, monitor.now), Err(ClientError::Key(_))));
+    assert_matches!(client.finish(1, payload, monitor.now), Err(ClientError::Key(_)));
 }
 
 #[test]
@@ -63,11 +65,11 @@ fn a_recorded_authorizer_is_of_no_use() {
     let mut acceptor = Acceptor::default();
     let Ok(Answer::More(challenge)) = acceptor.handle(authorizer.request(random), keys, 0, random) else { panic!() };
     let second = authorizer.answer(&challenge, random).unwrap();
-    assert!(matches!(acceptor.handle(second.clone(), keys, 0, random), Ok(Answer::Done { .. })));
+    assert_matches!(acceptor.handle(second.clone(), keys, 0, random), Ok(Answer::Done { .. }));
 
     // Another connection has another challenge.
     let mut acceptor = Acceptor::default();
-    assert!(matches!(acceptor.handle(second.clone(), keys, 0, random), Ok(Answer::More(_))));
+    assert_matches!(acceptor.handle(second.clone(), keys, 0, random), Ok(Answer::More(_)));
     let refused = acceptor.handle(second, keys, 0, random).unwrap_err();
     assert_eq!(refused, AuthorizerError::Challenge("client.admin".parse().unwrap()));
 }

@@ -1,5 +1,7 @@
 //! Sessions over time: renewal, reconnecting, keys that change, clients of old releases.
 
+use std::assert_matches;
+
 use auth::{AuthorizerError, EntityType, GlobalIdStatus, KeyType, Refusal, TicketKeys};
 
 use crate::cluster::{HOUR, Monitor, authorize};
@@ -21,7 +23,7 @@ fn a_session_goes_on_for_weeks_while_all_keys_change() {
     }
     let keys = TicketKeys::Rotating(EntityType::Osd, osd.client.rotating_keys());
     let old = authorize(&first, keys, 0, &mut monitor.random).unwrap_err();
-    assert!(matches!(old, AuthorizerError::Key { is_newer: false, .. }), "{old}");
+    assert_matches!(old, AuthorizerError::Key { is_newer: false, .. }, "{old}");
 }
 
 #[test]
@@ -37,7 +39,7 @@ fn an_osd_that_lacks_a_new_key_fetches_it() {
     let authorizer = admin.client.authorizer(EntityType::Osd, monitor.now, &mut monitor.random).unwrap();
     let keys = TicketKeys::Rotating(EntityType::Osd, osd.client.rotating_keys());
     let missing = authorize(&authorizer, keys, 0, &mut monitor.random).unwrap_err();
-    assert!(matches!(missing, AuthorizerError::Key { is_newer: true, .. }), "{missing}");
+    assert_matches!(missing, AuthorizerError::Key { is_newer: true, .. }, "{missing}");
     osd.client.fetch_rotating_keys();
     monitor.renew(&mut osd).unwrap();
     let keys = TicketKeys::Rotating(EntityType::Osd, osd.client.rotating_keys());
@@ -71,7 +73,7 @@ fn a_global_id_cannot_be_taken_over() {
     assert_ne!(challenge, challenge_for_id);
     let proof = thief.answer(challenge_for_id, &mut monitor.random).unwrap();
     let refusal = monitor.handle(&mut session, proof, 0).unwrap_err();
-    assert!(matches!(refusal, Refusal::Reclaim { global_id, .. } if global_id == stolen), "{refusal}");
+    assert_matches!(refusal, Refusal::Reclaim { global_id, .. } if global_id == stolen, "{refusal}");
     assert_eq!(refusal.errno(), 13);
 }
 

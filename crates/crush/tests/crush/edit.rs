@@ -1,5 +1,7 @@
 //! Edits, against what real monitors made of them.
 
+use std::assert_matches;
+
 use crush::{CrushError, CrushMap, Location, Mode, RuleKind, weight_from_float};
 
 pub fn loc(pairs: &[(&str, &str)]) -> Location {
@@ -72,7 +74,7 @@ fn an_osd_that_starts_elsewhere_moves_and_keeps_its_weight() {
 #[test]
 fn what_is_removed_leaves_no_trace() {
     let mut map = cluster();
-    assert!(matches!(map.remove_item(id(&map, "h0"), false), Err(CrushError::NotEmpty(_))));
+    assert_matches!(map.remove_item(id(&map, "h0"), false), Err(CrushError::NotEmpty(_)));
     for osd in [0, 1] {
         map.remove_item(osd, false).expect("it is there");
     }
@@ -120,10 +122,10 @@ fn links_moves_and_loops() {
     assert_eq!(weight(&map, "other"), 0x2_0000);
     map.reweight_item(0, 0).expect("it is there");
     assert_eq!((weight(&map, "other"), weight(&map, "default")), (0x1_0000, 0x3_0000));
-    assert!(matches!(map.link_bucket(h0, &loc(&[("root", "other")])), Err(CrushError::AlreadyThere(_))));
+    assert_matches!(map.link_bucket(h0, &loc(&[("root", "other")])), Err(CrushError::AlreadyThere(_)));
     map.add_bucket("r0", "rack").expect("free");
     let wrong = map.clone().move_bucket(id(&map, "r0"), &loc(&[("host", "default")]));
-    assert!(matches!(wrong, Err(CrushError::WrongType { .. })));
+    assert_matches!(wrong, Err(CrushError::WrongType { .. }));
     map.remove_item_under(h0, id(&map, "other"), true).expect("it is there");
     assert_eq!((weight(&map, "other"), weight(&map, "h0")), (0, 0x1_0000));
     map.swap_buckets(h0, id(&map, "h1")).expect("siblings");

@@ -118,6 +118,8 @@ fn blocklisted(f: &Facts) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -130,7 +132,7 @@ mod tests {
         assert_eq!(Refusal::parse(login), Some(("client.app at 127.0.0.1", Refusal::Login("wrong key"))));
         let command =
             "client.a at 10.0.0.7 may not do this: 'osd out' needs the capability mon \"allow service osd rw\"";
-        assert!(matches!(Refusal::parse(command), Some(("client.a at 10.0.0.7", Refusal::Command(_)))));
+        assert_matches!(Refusal::parse(command), Some(("client.a at 10.0.0.7", Refusal::Command(_))));
         assert_eq!(Refusal::parse("osd.3 boot"), None);
     }
 }

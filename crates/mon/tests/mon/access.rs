@@ -1,5 +1,7 @@
 //! Capabilities hold: what a key does not allow is refused as Ceph refuses it, and reported once.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use messages::{
     Body, MCommand, MLog, MMonCommand, MMonGetVersion, MMonSubscribe, MPoolOp, MStatfs, PoolOp, SubscribeItem,
@@ -97,7 +99,7 @@ fn ceph_tell_needs_everything() {
         let conn = c.client_with(caps);
         c.send(conn, tell.clone());
         let got = c.received(conn);
-        assert!(matches!(&got[..], [Body::MCommandReply(m)] if m.r == r), "{caps}: {got:?}");
+        assert_matches!(&got[..], [Body::MCommandReply(m)] if m.r == r, "{caps}: {got:?}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Commands: answers, errors, and shapes as real Ceph gives them.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use messages::{Body, MCommand, MMonCommand, Message};
 use node::{Endpoint, Input, Node, Output, Peer};
@@ -466,7 +468,7 @@ fn what_the_admin_socket_refuses_begins_with_the_errno() {
     let mut out = Vec::new();
     c.mon.handle(c.now(), &c.store, Input::Admin { id: 1, command }, &mut out);
     let body = "ERROR: (2) No such file or directory\nerror getting 'nosuch': (2) No such file or directory\n";
-    assert!(matches!(&out[..], [Output::AdminReply { id: 1, body: told }] if told == body), "{out:?}");
+    assert_matches!(&out[..], [Output::AdminReply { id: 1, body: told }] if told == body, "{out:?}");
 }
 
 #[test]

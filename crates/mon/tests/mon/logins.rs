@@ -1,5 +1,6 @@
 //! Clients and daemons log in with their keys, and with nobody else's.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use auth::{
@@ -136,7 +137,7 @@ fn a_client_and_an_osd_log_in_and_the_client_gets_a_ticket_for_the_osd() {
     let ticket = admin.client.authorizer(EntityType::Osd, c.mono, &mut random()).unwrap();
     let keys = TicketKeys::Rotating(EntityType::Osd, osd.client.rotating_keys());
     let challenge = Acceptor::default().handle(ticket.request(&mut random()), keys, 0, &mut random());
-    assert!(matches!(challenge, Ok(Answer::More(_))), "{challenge:?}");
+    assert_matches!(challenge, Ok(Answer::More(_)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Clients come in, learn the maps, and hear of changes.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use messages::{Body, MMonGetMap, MMonGetOSDMap, MMonGetVersion, MMonSubscribe, MPing, SubscribeItem};
 use node::{AuthReply, ConnId, Endpoint, Input};
@@ -318,11 +320,11 @@ fn a_monitor_without_a_quorum_only_answers_requests_to_itself() {
     });
     assert!(c.auth.is_empty(), "those who look for any monitor find another first");
     c.pass(2);
-    assert!(matches!(c.auth[..], [(ConnId(77), AuthReply::Done { .. })]), "{:?}", c.auth);
+    assert_matches!(c.auth[..], [(ConnId(77), AuthReply::Done { .. })], "{:?}", c.auth);
     let conn = c.client();
     c.send(conn, MPing::default());
     let pong = c.received(conn);
-    assert!(matches!(&pong[..], [Body::MPing(_)]), "{pong:?}");
+    assert_matches!(&pong[..], [Body::MPing(_)], "{pong:?}");
     let (r, _, status) = c.tell(r#"{"prefix":"mon_status"}"#);
     assert!(r == 0 && status.contains(r#""state": "electing""#), "{status}");
 }
@@ -403,6 +405,6 @@ fn osds_are_told_when_maps_have_been_trimmed() {
     c.sent.clear();
     c.pass(10);
     let got = c.received(osd);
-    assert!(matches!(got.as_slice(), [Body::MOSDMap(m)] if m.oldest_map == 10 && m.last().is_none()), "{got:?}");
+    assert_matches!(got.as_slice(), [Body::MOSDMap(m)] if m.oldest_map == 10 && m.last().is_none(), "{got:?}");
     assert_eq!(c.received(client), vec![]);
 }

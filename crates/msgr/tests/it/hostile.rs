@@ -1,5 +1,6 @@
 //! Peers that misbehave: each way has its error, and costs no memory.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -90,7 +91,7 @@ fn each_misbehaviour_has_its_name() {
     let too_long = ProtocolError::SegmentTooLong { tag: Tag::Message, index: 3, len: u32::MAX, max: 512 << 20 };
     assert_eq!(open.next_frame().unwrap_err(), too_long);
     let short = outcome(&after_banner(&frame(Tag::Hello, &[1])));
-    assert!(matches!(short, Some(ProtocolError::Decode { tag: Tag::Hello, .. })));
+    assert_matches!(short, Some(ProtocolError::Decode { tag: Tag::Hello, .. }));
 }
 
 #[test]
@@ -106,7 +107,7 @@ fn a_peer_of_msgr_2_0_is_answered_in_its_own_frames() {
         put_frame(&mut tx, Codec::CrcRev0, control.tag(), &control.payload(), None);
     }
     m.handle_bytes(Duration::ZERO, link, &tx.take_all());
-    assert!(matches!(m.poll_event(), Some(Event::Auth { method: 1, .. })));
+    assert_matches!(m.poll_event(), Some(Event::Auth { method: 1, .. }));
     let mut reader = FrameReader::new(Limits::default());
     reader.set_codec(Codec::CrcRev0);
     reader.extend(&m.transmit(link).unwrap().take_all()[BANNER.len()..]);
@@ -133,7 +134,7 @@ fn a_client_that_wants_all_encrypted_is_refused_and_may_ask_for_less() {
     };
     assert_eq!((result, allowed_modes), (-95, vec![1]));
     m.handle_bytes(Duration::ZERO, link, &ask(vec![2, 1]));
-    assert!(matches!(m.poll_event(), Some(Event::Auth { method: 1, .. })));
+    assert_matches!(m.poll_event(), Some(Event::Auth { method: 1, .. }));
 }
 
 #[test]
@@ -144,7 +145,7 @@ fn a_truncated_frame_is_waited_for_and_ends_with_the_handshake_deadline() {
     assert!(m.poll_event().is_none());
     m.handle_timeout(m.next_deadline().unwrap());
     let dropped = m.poll_event();
-    assert!(matches!(dropped, Some(Event::Dropped { error: LinkError::HandshakeTimeout(10), .. })));
+    assert_matches!(dropped, Some(Event::Dropped { error: LinkError::HandshakeTimeout(10), .. }));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Clients of messenger v1, as the layers above the messenger see them.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use auth::{CryptoKey, KeyType, MessageSums, Protection, Random, Session};
@@ -246,7 +247,7 @@ fn the_first_bytes_decide_on_the_protocol_of_a_shared_port() {
     }
     let garbage = Server::shared().receive(b"ceph what?");
     let wanted = LinkError::Protocol(ProtocolError::Banner);
-    assert!(matches!(&garbage[..], [Event::Dropped { error, .. }] if *error == wanted), "{garbage:?}");
+    assert_matches!(&garbage[..], [Event::Dropped { error, .. }] if *error == wanted, "{garbage:?}");
 }
 
 #[test]
@@ -296,7 +297,7 @@ fn messages_are_signed_if_the_client_has_a_ticket() {
     let (sign, op) = (|sums: &MessageSums| session.sign_message(sums), write_op());
     // First the number of the last message that the client has received.
     let events = s.receive(&[&[0; 8], &message(&op, 1, true, sign)[..]].concat());
-    assert!(matches!(&events[..], [Event::Message { message, .. }] if *message == op), "{events:?}");
+    assert_matches!(&events[..], [Event::Message { message, .. }] if *message == op, "{events:?}");
 
     s.messenger.send(NOW, conn, op.clone());
     let mut expected = message(&op, 1, true, sign);
@@ -324,7 +325,7 @@ fn a_client_without_signatures_has_the_old_footer() {
     let (mut s, conn) = osd_with_client(features::MSGR_KEEPALIVE2 | features::RESEND_ON_SPLIT, None);
     let op = write_op();
     let events = s.receive(&message(&op, 1, false, |_| 0));
-    assert!(matches!(&events[..], [Event::Message { message, .. }] if *message == op), "{events:?}");
+    assert_matches!(&events[..], [Event::Message { message, .. }] if *message == op, "{events:?}");
     s.messenger.send(NOW, conn, op.clone());
     assert_eq!(s.sent().len(), 1 + 53 + op.len() + 13);
 }
@@ -379,7 +380,7 @@ fn a_keepalive_is_answered() {
     assert_eq!(s.sent()[..], [15, 1, 0, 0, 0, 2, 0, 0, 0]);
     s.messenger.keepalive(conn, types::UTime { sec: 5, nsec: 6 });
     assert_eq!(s.sent()[..], [14, 5, 0, 0, 0, 6, 0, 0, 0]);
-    assert!(matches!(s.receive(&[15, 5, 0, 0, 0, 6, 0, 0, 0])[..], [Event::KeepaliveAck { .. }]));
+    assert_matches!(s.receive(&[15, 5, 0, 0, 0, 6, 0, 0, 0])[..], [Event::KeepaliveAck { .. }]);
 }
 
 #[test]
@@ -391,7 +392,7 @@ fn a_request_that_cannot_succeed_is_answered_with_the_reason() {
         assert!(s.receive(&request.bytes()).is_empty(), "the core is not asked");
         let (tag, features, ..) = reply(&s.sent());
         // The client may try again.
-        assert!(matches!(s.receive(&Request::to_osd(NONE).bytes())[..], [Event::Auth { .. }]));
+        assert_matches!(s.receive(&Request::to_osd(NONE).bytes())[..], [Event::Auth { .. }]);
         (tag, features)
     };
     assert_eq!(refused(Request { protocol: 23, ..Request::to_osd(NONE) }).0, 10);
@@ -491,12 +492,12 @@ fn a_client_logs_in_at_a_monitor_as_with_msgr2() {
     assert_eq!((peer.global_id, peer.entity.as_str()), (4123, "client.x"));
     assert_eq!(login_reply(&s.sent()), (CEPHX, 0, 4123, Bytes::from_static(b"proof")));
     // Messages are not signed, and numbered from the first reply on.
-    assert!(matches!(s.receive(&unsigned(&subscribe, 4))[..], [Event::Message { .. }]));
+    assert_matches!(s.receive(&unsigned(&subscribe, 4))[..], [Event::Message { .. }]);
     s.messenger.send(NOW, conn, write_op());
     let sent = s.sent();
     assert_eq!((sent[1], sent[sent.len() - 1]), (3, 1));
     // Tickets are requested later.
-    assert!(matches!(s.receive(&unsigned(&mauth(CEPHX, b"tickets"), 5))[..], [Event::Message { .. }]));
+    assert_matches!(s.receive(&unsigned(&mauth(CEPHX, b"tickets"), 5))[..], [Event::Message { .. }]);
 }
 
 #[test]

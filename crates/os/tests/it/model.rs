@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use bytes::Bytes;
 use denc::ByteStr;
 use os::{ApplyError, Coll, MemStore, ObjectRead, Transaction, TxOp};
@@ -67,7 +69,7 @@ fn a_refused_transaction_leaves_nothing_behind() {
     let before = s.clone();
     let clone = TxOp::Clone { coll: COLL, oid: object("gone", 0), dest: object("b", 0) };
     let refused = s.apply(&Transaction { ops: vec![write(a(), 0, b"x"), clone] });
-    assert!(matches!(refused, Err(ApplyError::NoObject(..))));
+    assert_matches!(refused, Err(ApplyError::NoObject(..)));
     assert_eq!(s, before);
 }
 
@@ -87,7 +89,7 @@ fn a_split_and_a_merge_move_no_object_but_change_to_whom_it_belongs() {
     assert_eq!((names(&s, pg(0)), names(&s, pg(1))), (vec![2], vec![3]));
     assert_eq!(s.stat(pg(0), &object("odd", 3)).unwrap(), None);
     let wrong = TxOp::Touch { coll: pg(0), oid: object("odd", 5) };
-    assert!(matches!(s.apply(&Transaction { ops: vec![wrong] }), Err(ApplyError::Misplaced(..))));
+    assert_matches!(s.apply(&Transaction { ops: vec![wrong] }), Err(ApplyError::Misplaced(..)));
     s.apply(&Transaction { ops: vec![TxOp::MergeColl { coll: pg(1), dest: pg(0), bits: 0 }] }).unwrap();
     assert_eq!((names(&s, pg(0)), s.collection_exists(pg(1))), (vec![2, 3], false));
 }

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -148,7 +149,7 @@ fn a_transaction_cut_or_changed_anywhere_is_refused_or_read_but_never_panics() {
 fn an_object_beyond_the_largest_size_is_refused() {
     let txn = Transaction { ops: vec![TxOp::Truncate { coll: pg(), oid: object("a"), size: 1 << 32 }] };
     let got = from_bytes::<Transaction>(to_bytes(&txn, features::ALL));
-    assert!(matches!(got, Err(DecodeError::Invalid { what: "Transaction::Op range", .. })));
+    assert_matches!(got, Err(DecodeError::Invalid { what: "Transaction::Op range", .. }));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! One epoch to the next.
 
+use std::assert_matches;
+
 use denc::from_bytes;
 use osdmap::{ApplyError, Incremental, OsdMap};
 use sorted::SortedMap;
@@ -44,7 +46,7 @@ fn what_belongs_elsewhere_is_refused_and_changes_nothing() {
     let skip = Incremental::new(map.fsid, 41);
     assert_eq!(map.apply(&skip), Err(ApplyError::WrongEpoch { at: 39, to: 41 }));
     let other = Incremental::new(types::Uuid::default(), 40);
-    assert!(matches!(map.apply(&other), Err(ApplyError::OtherCluster { .. })));
+    assert_matches!(map.apply(&other), Err(ApplyError::OtherCluster { .. }));
     assert_eq!(map.encode_canonical().as_ref(), support::map_bytes(39));
     let mut beyond = Incremental::after(&map);
     beyond.new_up_thru.insert(7, 3);

@@ -1,5 +1,6 @@
 //! An imported PG equals the exported one, and a damaged file is refused.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -184,8 +185,8 @@ fn a_file_truncated_or_changed_anywhere_is_refused() {
         assert!(check(&other[..]).is_err(), "flipped at {at}");
     }
     let twice = [&file[..], &file[8..]].concat();
-    assert!(matches!(check(&twice[..]), Err(FileError::Trailing)));
-    assert!(matches!(check(&b"something else"[..]), Err(FileError::NotAnExport)));
+    assert_matches!(check(&twice[..]), Err(FileError::Trailing));
+    assert_matches!(check(&b"something else"[..]), Err(FileError::NotAnExport));
 }
 
 #[test]
@@ -317,7 +318,7 @@ fn clones_with_many_snapshots_are_imported_and_removed_a_few_at_a_time() {
     };
     // It fails at its very end, since this store shows nothing of what was submitted.
     let imported = import(&exported(&store).0[..], &meta(), 1, Transaction::new(), &mut submit);
-    assert!(matches!(imported, Err(ImportError::Load(_))), "{imported:?}");
+    assert_matches!(imported, Err(ImportError::Load(_)));
     remove_pg(id(), &store, &mut submit).expect("removed");
     assert!(sizes.iter().all(|bytes| *bytes < 6_000_000), "{sizes:?}");
 }

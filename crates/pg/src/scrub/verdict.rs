@@ -143,6 +143,8 @@ fn more_valuable(copies: &[Candidate], chosen: &[&Candidate], last_update: EVers
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use types::{HObject, ObjectInfo, ScrubObject, SnapSet, object_flag};
 
     use super::super::candidate::info_in;
@@ -196,8 +198,8 @@ mod tests {
 
     #[test]
     fn a_copy_that_missed_the_last_write_does_not_replace_an_unreadable_one() {
-        assert!(matches!(verdict([copy_at(2, true), copy_at(1, false)]), Verdict::Undecided(_)));
-        assert!(matches!(verdict([copy_at(2, false), copy_at(1, false)]), Verdict::Replace { .. }));
+        assert_matches!(verdict([copy_at(2, true), copy_at(1, false)]), Verdict::Undecided(_));
+        assert_matches!(verdict([copy_at(2, false), copy_at(1, false)]), Verdict::Replace { .. });
         assert_eq!(verdict([copy_at(2, false), copy_at(2, false)]), Verdict::Consistent);
     }
 
@@ -207,7 +209,7 @@ mod tests {
         let lost = ScrubObject { omap_digest: u32::MAX, object_omap_keys: 0, ..good.clone() };
         let expected = Verdict::Replace { good: vec![1, 2], bad: vec![0], version: EVersion { epoch: 3, version: 2 } };
         assert_eq!(verdict([lost.clone(), good.clone(), good.clone()]), expected);
-        assert!(matches!(verdict([lost, good]), Verdict::Undecided(_)));
+        assert_matches!(verdict([lost, good]), Verdict::Undecided(_));
     }
 
     #[test]
@@ -234,13 +236,13 @@ mod tests {
     #[test]
     fn two_older_copies_do_not_replace_a_newer_one_without_a_log_entry() {
         let (newer, older) = (copy_at(2, false), copy_at(1, false));
-        assert!(matches!(unlogged([newer, older.clone(), older]), Verdict::Undecided(_)));
+        assert_matches!(unlogged([newer, older.clone(), older]), Verdict::Undecided(_));
     }
 
     #[test]
     fn an_older_copy_does_not_replace_an_unreadable_newer_one_without_a_log_entry() {
-        assert!(matches!(unlogged([copy_at(2, true), copy_at(1, false)]), Verdict::Undecided(_)));
-        assert!(matches!(unlogged([copy_at(1, true), copy_at(2, false)]), Verdict::Replace { .. }));
+        assert_matches!(unlogged([copy_at(2, true), copy_at(1, false)]), Verdict::Undecided(_));
+        assert_matches!(unlogged([copy_at(1, true), copy_at(2, false)]), Verdict::Replace { .. });
     }
 
     #[test]
@@ -256,7 +258,7 @@ mod tests {
     fn a_copy_recreated_by_a_write_does_not_replace_two_complete_ones() {
         let recreated = copy_at(2, false);
         let complete = ScrubObject { size: 9, ..recreated.clone() };
-        assert!(matches!(verdict([recreated.clone(), complete.clone(), complete.clone()]), Verdict::Undecided(_)));
+        assert_matches!(verdict([recreated.clone(), complete.clone(), complete.clone()]), Verdict::Undecided(_));
         let (good, bad, version) = (vec![0, 2], vec![1], EVersion { epoch: 3, version: 2 });
         assert_eq!(verdict([recreated.clone(), complete, recreated]), Verdict::Replace { good, bad, version });
     }

@@ -1,5 +1,7 @@
 //! Committed entries survive a crash at every step.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use os::{Coll, MemStore, Transaction, TxOp};
 use quorum::{Body, Entry, Index, Message, Output, Payload, Raft, Restored, Setup, Timing, disk};
@@ -100,7 +102,7 @@ fn nothing_is_committed_before_it_is_persisted() {
     let Some(Output::Persist(noop)) = log.poll() else { panic!("then the no-op of the term") };
     assert_eq!((log.poll(), log.is_leading()), (None, false));
     log.persisted(noop.seq);
-    assert!(matches!(log.poll(), Some(Output::Committed(e)) if e.payload == Payload::Noop));
+    assert_matches!(log.poll(), Some(Output::Committed(e)) if e.payload == Payload::Noop);
     assert_eq!(log.poll(), Some(Output::Leading { term: 1 }));
     log.propose(Bytes::from_static(b"a"));
     log.propose(Bytes::from_static(b"b"));
@@ -127,7 +129,7 @@ fn a_corrupt_log_is_refused() {
     let keys = [("hard".into(), Bytes::from_static(b"?"))].into();
     txn.push(TxOp::OmapSet { coll: Coll::Meta, oid: disk::object(), keys });
     store.apply(&txn).unwrap();
-    assert!(matches!(disk::load(&store), Err(disk::LoadError::Decode { .. })));
+    assert_matches!(disk::load(&store), Err(disk::LoadError::Decode { .. }));
 }
 
 #[test]
@@ -148,6 +150,6 @@ fn a_member_does_not_follow_a_leader_that_contradicts_what_it_has_committed() {
     };
     log.step(Message { from: 8, term, body });
     let outputs: Vec<Output> = std::iter::from_fn(|| log.poll()).collect();
-    assert!(matches!(outputs.last(), Some(Output::Diverged { leader: 8, .. })), "{outputs:?}");
+    assert_matches!(outputs.last(), Some(Output::Diverged { leader: 8, .. }), "{outputs:?}");
     assert!(!outputs.iter().any(|output| matches!(output, Output::Send { .. })), "it confirms nothing");
 }

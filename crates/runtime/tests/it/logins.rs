@@ -1,5 +1,6 @@
 //! Logins that are in progress when a monitor stops.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
@@ -69,11 +70,11 @@ fn a_stopping_monitor_finishes_the_logins_that_it_has_accepted_and_accepts_no_mo
     let monitor = Start::new(EntityName::mon(0), Endpoint::Public).run(|_| |_, _| {});
     let (mut admitted, mut late) = (Client::of(&monitor), Client::of(&monitor));
     for client in [&mut admitted, &mut late] {
-        assert!(matches!(client.next(), Some(ConnEvent::Hello(_))));
+        assert_matches!(client.next(), Some(ConnEvent::Hello(_)));
     }
-    assert!(matches!(admitted.next(), Some(ConnEvent::Authenticated { .. })));
+    assert_matches!(admitted.next(), Some(ConnEvent::Authenticated { .. }));
     monitor.admin.command_blocking("stop".into()).unwrap();
     assert!(late.next().is_none());
-    assert!(matches!(admitted.begin_session(), Some(ConnEvent::Session(Control::ServerIdent(_)))));
+    assert_matches!(admitted.begin_session(), Some(ConnEvent::Session(Control::ServerIdent(_))));
     assert_eq!(monitor.wait(), 7);
 }

@@ -1,5 +1,6 @@
 //! Backfill: of copies that are too old for the log, and of copies that move.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rados::{ObjectOp, Reply, Request};
@@ -161,7 +162,7 @@ fn with_more_than_a_disk(mode: &str, fill: impl Fn(ObjectOp) -> ObjectOp) -> (Cl
     let Reply::Pool(pool) = c.ask(Request::FindPool(Cluster::pool_name(0))) else { panic!("no pool") };
     for n in 0..DISK_BYTES >> 20 {
         let reply = c.ask(Request::Op(Box::new(fill(ObjectOp::new(pool, format!("large-{n}"))))));
-        assert!(matches!(&reply, Reply::Op(r) if r.result == 0), "{reply:?}");
+        assert_matches!(&reply, Reply::Op(r) if r.result == 0);
     }
     let has_data = |n: &usize| c.world.disk(c.osds[*n]).reader().space_by_pool().contains_key(&pool);
     let member = (0..4).find(has_data).unwrap();

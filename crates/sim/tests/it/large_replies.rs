@@ -1,5 +1,6 @@
 //! Small requests with large replies take no more of an OSD's memory than others.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use rados::{ObjectOp, Reply, Request};
@@ -17,7 +18,7 @@ fn cluster(seed: u64) -> (Cluster, ObjectOp) {
     c.wait_clean();
     let object = ObjectOp::new(c.work.borrow().pools[0], "a");
     let set = object.clone().write_full(vec![1; 4 * REPLY].into()).omap_set([(&b"key"[..], &[1; REPLY][..])]);
-    assert!(matches!(c.ask(Request::Op(Box::new(set))), Reply::Op(_)));
+    assert_matches!(c.ask(Request::Op(Box::new(set))), Reply::Op(_));
     (c, object)
 }
 

@@ -1,5 +1,7 @@
 //! An OSD that is recovered or backfilled needs no more space for snapshots than the others. The stores are real ones.
 
+use std::assert_matches;
+
 use messages::PoolOp;
 use os::BLOCK;
 use rados::{ObjectOp, Reply, Request};
@@ -34,7 +36,7 @@ impl Workload {
 
     fn run(&mut self, n: usize, build: impl FnOnce(ObjectOp) -> ObjectOp) {
         let reply = self.cluster.ask(Request::Op(Box::new(build(ObjectOp::new(self.pool, format!("shared-{n}"))))));
-        assert!(matches!(&reply, Reply::Op(r) if r.result == 0), "{reply:?}");
+        assert_matches!(&reply, Reply::Op(r) if r.result == 0);
     }
 
     fn write(&mut self, n: usize, blocks: impl IntoIterator<Item = u64>) {

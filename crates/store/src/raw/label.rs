@@ -288,6 +288,8 @@ fn read_copy(device: &dyn BlockDevice, place: u64) -> io::Result<Copy> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use types::Uuid;
 
     use super::*;
@@ -379,7 +381,7 @@ mod tests {
     fn the_later_of_two_intact_copies_counts_and_one_is_enough() {
         let device = SimDevice::default();
         device.set_len(64 << 20).unwrap();
-        assert!(matches!(read(&device).unwrap(), Found::Nothing));
+        assert_matches!(read(&device).unwrap(), Found::Nothing);
         let old = label();
         old.write(&device).unwrap();
         assert_eq!(Label::from_text(&old.to_text()).unwrap(), old);
@@ -396,7 +398,7 @@ mod tests {
             whole.flip_bits(place + 60, 1);
         }
         whole.write_at(0, &[0; 4096]).unwrap();
-        assert!(matches!(read(&whole).unwrap(), Found::Overwritten(_)));
+        assert_matches!(read(&whole).unwrap(), Found::Overwritten(_));
     }
 
     #[test]

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -44,7 +45,7 @@ fn a_flipped_bit_in_the_middle_of_the_log_stops_the_open() {
     let disk = disk_with(3);
     disk.wal.flip_bits(find(&*disk.wal, &[1; 4096]) + 99, 4);
     let refused = open(&disk).map(|_| ());
-    assert!(matches!(refused, Err(OpenError::Wal(WalError::Damaged { expected: 2, later: 3, .. }))), "{refused:?}");
+    assert_matches!(refused, Err(OpenError::Wal(WalError::Damaged { expected: 2, later: 3, .. })));
     let found = fsck_devices(&disk.devices(), &superblock());
     assert!(found.len() == 1 && found[0].0.starts_with("the log is damaged: transaction 2"), "{found:?}");
 }

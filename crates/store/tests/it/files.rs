@@ -1,5 +1,6 @@
 //! The threaded store on real files.
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::mpsc;
 
@@ -186,7 +187,7 @@ fn a_transaction_larger_than_the_log_is_kept_and_its_blocks_come_back() {
     }
     drop(store);
     let last = events.into_iter().last();
-    assert!(matches!(&last, Some(StoreEvent::Committed(tokens)) if tokens.last() == Some(&5)), "{last:?}");
+    assert_matches!(&last, Some(StoreEvent::Committed(tokens)) if tokens.last() == Some(&5));
     let (store, _events) = open(&dir);
     assert_eq!(contents(&store).unwrap(), contents(&model).unwrap());
     assert_eq!(store.reader().statfs().allocated, used);
@@ -204,9 +205,9 @@ fn a_second_opener_an_empty_folder_and_a_second_mkfs_get_one_clear_line() {
         "another process uses this store (it holds the lock on `lock`)"
     );
     let nothing = std::env::temp_dir();
-    assert!(matches!(fsck(&nothing).as_slice(), [f] if f.0.starts_with("there is no store in this folder")));
+    assert_matches!(fsck(&nothing).as_slice(), [f] if f.0.starts_with("there is no store in this folder"));
     let again = Store::mkfs(&dir.0, &Geometry::new(Uuid::default(), 1 << 30), SortedMap::new());
-    assert!(matches!(again, Err(OpenError::Superblock(SuperblockError::InUse))));
+    assert_matches!(again, Err(OpenError::Superblock(SuperblockError::InUse)));
 }
 
 #[test]
@@ -217,8 +218,8 @@ fn a_store_that_was_copied_in_part_is_not_taken_for_an_interrupted_mkfs() {
         Store::mkfs(&dir.0, &Geometry::new(Uuid::default(), 64 << 20), SortedMap::new())
     };
     mkfs_without(&["superblock"]).unwrap();
-    assert!(matches!(mkfs_without(&["superblock", "wal"]), Err(OpenError::MissingSuperblock)));
-    assert!(matches!(mkfs_without(&["kv"]), Err(OpenError::MissingSuperblock)));
+    assert_matches!(mkfs_without(&["superblock", "wal"]), Err(OpenError::MissingSuperblock));
+    assert_matches!(mkfs_without(&["kv"]), Err(OpenError::MissingSuperblock));
 }
 
 #[test]
@@ -228,7 +229,7 @@ fn a_file_that_was_emptied_does_not_pass_for_a_new_store_and_repair_says_what_he
         Store::open_unthreaded(&dir.0, Options::default()).unwrap().close().unwrap();
         std::fs::File::options().write(true).open(dir.0.join(name)).unwrap().set_len(0).unwrap();
         let refused = Store::open_unthreaded(&dir.0, Options::default()).map(drop);
-        assert!(matches!(refused, Err(OpenError::EmptyFile(n)) if n == name), "{refused:?}");
+        assert_matches!(refused, Err(OpenError::EmptyFile(n)) if n == name);
         let done = store::repair(&dir.0, store::Depth::All, false).unwrap();
         assert!(done.repaired.is_empty() && done.unrepaired[0].1.contains("move"), "{done:?}");
     }
@@ -240,7 +241,7 @@ fn a_store_that_is_looked_at_does_not_change() {
     let read = || ["wal", "kv", "block"].map(|name| std::fs::read(dir.0.join(name)).unwrap());
     let before = read();
     let store = Store::open_read_only(&dir.0, Options::default()).unwrap();
-    assert!(matches!(Store::open_unthreaded(&dir.0, Options::default()), Err(OpenError::Superblock(_))));
+    assert_matches!(Store::open_unthreaded(&dir.0, Options::default()), Err(OpenError::Superblock(_)));
     store.close().unwrap();
     assert!(read() == before);
 }

@@ -1,5 +1,7 @@
 //! Disks that are full, and have much metadata: it can be removed, and then its space is free.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
@@ -335,7 +337,7 @@ fn data_leaves_space_for_the_rows_that_wait_for_a_checkpoint() {
     let put = |n| submit(Transaction { ops: vec![write(object(n), 1 << 20)] });
     (1000..).take_while(|_| store.statfs().available > MIB).for_each(|n| put(n).expect("it was said to fit"));
     let refusal = (2000..).find_map(|n| put(n).err());
-    assert!(matches!(refusal, Some(store::SubmitError::NoSpace { .. })), "{refusal:?}");
+    assert_matches!(refusal, Some(store::SubmitError::NoSpace { .. }));
     store.close().unwrap();
     check(&disk);
 }
@@ -390,7 +392,7 @@ fn fsck_says_if_the_replay_has_no_space() {
         let (devices, superblock) = parts(&disk);
         let Ok(store) = Store::open_devices(devices, Options::default(), "sim", &superblock) else { break };
         let failure = numbers.find_map(|n| store.submit(0, &log_of(n, 100, &mut rng)).err());
-        assert!(matches!(failure, Some(store::SubmitError::Failed(_))), "{failure:?}");
+        assert_matches!(failure, Some(store::SubmitError::Failed(_)));
         disk = disk.crash(CrashLoss::None, &mut |_| 0);
     }
     let (devices, superblock) = parts(&disk);

@@ -1,5 +1,6 @@
 //! Stores on raw devices. Files serve as devices; `tests/clients/t_devices.py` has real ones.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -151,7 +152,7 @@ fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
     assert!(refused(on(lab.0.clone())).contains("Is a directory"));
     assert!(lab.mkfs("osd.2", &on(lab.device("new", 64 * MIB))).unwrap_err().contains("already a store"));
     let folder = Store::mkfs(&lab.path("osd.2"), &Geometry::new(Uuid::default(), 64 * MIB), SortedMap::new());
-    assert!(matches!(folder, Err(OpenError::Exists)));
+    assert_matches!(folder, Err(OpenError::Exists));
 }
 
 #[test]
@@ -249,7 +250,7 @@ fn fsck_does_not_take_swapped_links_for_damage() {
     for (from, to) in [("block", "old"), ("block.db", "block"), ("old", "block.db")] {
         fs::rename(dir.join(from), dir.join(to)).unwrap();
     }
-    assert!(matches!(fsck(&dir)[..], [store::Finding(_, store::Remedy::CorrectDevices)]), "{:?}", fsck(&dir));
+    assert_matches!(fsck(&dir)[..], [store::Finding(_, store::Remedy::CorrectDevices)], "{:?}", fsck(&dir));
 }
 
 #[test]

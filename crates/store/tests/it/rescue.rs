@@ -1,5 +1,6 @@
 //! What can still be read of a store that does not open any more.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::FileExt;
 
@@ -52,7 +53,7 @@ fn metadata_that_is_known_to_be_damaged_hides_nothing_else() {
     assert!(value(&store, 1).is_err());
     assert_eq!(value(&store, 0).unwrap().unwrap(), values[0]);
     drop(store);
-    assert!(matches!(Store::open_unthreaded(&dir.0, Options::default()), Err(OpenError::Kv(_))));
+    assert_matches!(Store::open_unthreaded(&dir.0, Options::default()), Err(OpenError::Kv(_)));
 }
 
 /// The checkpoint that ends a replay reads older rows: to merge them, or to remove those of a deleted omap.
@@ -115,7 +116,7 @@ fn a_damaged_log_leaves_the_transactions_before() {
     assert_eq!(found, [Some(data[0].clone()), None, None]);
     drop(store);
     let refused = Store::open_read_only(&dir.0, Options::default()).map(drop);
-    assert!(matches!(refused, Err(OpenError::Wal(e)) if e.spares_earlier_transactions()));
+    assert_matches!(refused, Err(OpenError::Wal(e)) if e.spares_earlier_transactions());
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Copies of objects, through the messages that OSDs exchange for them.
 
+use std::assert_matches;
+
 use types::ObjectLocator;
 use types::errno::{EINVAL, ENOENT, ERANGE};
 
@@ -75,7 +77,7 @@ fn a_snapshot_of_the_object_itself_is_read_without_a_request_that_would_wait_for
     assert_eq!(r.run("o", vec![write_full("new")]), 0);
     let mut msg = MOSDOp { ops: vec![copy_at("o", 5, 0)], ..r.msg.clone() };
     (msg.hobj.oid, msg.hobj.hash) = ("o".into(), types::hash::rjenkins(b"o"));
-    assert!(matches!(r.execute(&msg, &Prefetched::new(), None), Executed::Write(_)));
+    assert_matches!(r.execute(&msg, &Prefetched::new(), None), Executed::Write(_));
     assert_eq!(r.deliver(&msg).expect("a reply").result, 0);
     r.forget();
     assert_eq!(r.data("o"), "old");

@@ -1,5 +1,7 @@
 //! Data: reading, writing, sizes, limits.
 
+use std::assert_matches;
+
 use types::errno::{EEXIST, EFBIG, EINVAL, EMSGSIZE, ENAMETOOLONG, ENOENT, EOPNOTSUPP};
 use types::{LogOp, crc32c, object_flag, op_flag};
 
@@ -144,7 +146,7 @@ fn a_sparse_read_does_not_take_lost_data_for_a_hole() {
     let cut = TxOp::Truncate { coll: Coll::Pg(r.msg.pgid), oid: soid.clone().into(), size: 2 };
     r.store.apply(&Transaction { ops: vec![cut] }).expect("it exists");
     let msg = MOSDOp { hobj: soid, ops: vec![OsdOp::extent(op::SPARSE_READ, 0, 6, "")], ..r.msg.clone() };
-    assert!(matches!(r.execute(&msg, &Prefetched::new(), None), Executed::Blocked(Blocked::Damaged { .. })));
+    assert_matches!(r.execute(&msg, &Prefetched::new(), None), Executed::Blocked(Blocked::Damaged { .. }));
 }
 
 #[test]
@@ -159,7 +161,7 @@ fn large_reads_are_asynchronous() {
         (0, &data[..], &[7_u8; 3][..])
     );
     assert_eq!(r.bulk_reads.len(), 1);
-    assert!(matches!(reply.ops[0].op.args, OpArgs::Extent { length: 200_000, .. }));
+    assert_matches!(reply.ops[0].op.args, OpArgs::Extent { length: 200_000, .. });
 }
 
 #[test]
