@@ -56,7 +56,8 @@ class FileSystem:
     def close(self) -> None:
         # The threads of a killed daemon keep its files open for a moment.
         give_up = time.monotonic() + 30
-        while self.path.is_mount():
+        # Not `is_mount`, which fails with EIO once XFS has shut down.
+        while subprocess.run(['findmnt', '--mountpoint', self.path], capture_output=True).returncode == 0:
             done = subprocess.run(['umount', self.path], capture_output=True, text=True)
             assert done.returncode == 0 or time.monotonic() < give_up, done.stderr
             time.sleep(0.05)
