@@ -252,4 +252,7 @@ def main() -> int:
 
 
 if __name__ == '__main__':
-    sys.exit(main())
+    status = main()
+    sys.stdout.flush()
+    # The threads of a librados connection that is still open, such as that of a load, can crash a normal exit.
+    os._exit(status)

@@ -60,8 +60,9 @@ def verify(c, pool, names):
     import rados
     cluster = rados.Rados(conffile=c.conf)
     cluster.connect(timeout=30)
-    io = cluster.open_ioctx(pool)
-    wrong = [n for n in names if io.read(n, SIZE) != body(n)]
+    with cluster.open_ioctx(pool) as io:
+        wrong = [n for n in names if io.read(n, SIZE) != body(n)]
+    cluster.shutdown()
     assert not wrong, 'acknowledged and lost: %s' % wrong[:10]
 
 
