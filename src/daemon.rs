@@ -139,12 +139,17 @@ fn option<'a>(common: &'a Common, name: &str) -> Option<&'a str> {
     common.options.iter().find(|(option, _)| option == name).map(|(_, value)| value.as_str())
 }
 
-/// The threads of an OSD that serve clients' connections beside its own.
+/// The threads of an OSD that serve clients beside its own. Each does what Ceph has two kinds of threads for.
 fn workers(common: &Common) -> Result<usize> {
-    const NAME: &str = "ms_async_op_threads";
-    let mut config = options::Config::daemon();
-    option(common, NAME).map_or(Ok(()), |value| config.set(NAME, value, options::Source::File))?;
-    Ok(config.u64(NAME).saturating_sub(1) as usize)
+    const NAMES: [&str; 2] = ["osd_op_num_shards", "ms_async_op_threads"];
+    const WORKERS_MAX: i64 = 64;
+    let (mut config, mut threads) = (options::Config::daemon(), 0);
+    for name in NAMES {
+        option(common, name).map_or(Ok(()), |value| config.set(name, value, options::Source::File))?;
+        threads = threads.max(config.i64(name));
+    }
+    anyhow::ensure!(threads <= WORKERS_MAX, "{} is {threads}, but an OSD has at most {WORKERS_MAX} shards", NAMES[0]);
+    Ok(if threads > 1 { threads as usize } else { 0 })
 }
 
 /// Binds the daemon's ports. They cannot be changed, so a program that uses one of them must be stopped.

@@ -30,5 +30,9 @@ macro_rules! leave_to {
         fn logging(&self) -> node::Logging {
             self.$inner.logging()
         }
+
+        fn new_shard(&mut self) -> Option<Box<dyn node::Shard>> {
+            self.$inner.new_shard()
+        }
     };
 }

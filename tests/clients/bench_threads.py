@@ -28,7 +28,7 @@ class Result(NamedTuple):
 
 
 def single_osd(binary: str, threads: int) -> Cluster:
-    settings = [*WITHOUT_KEYS, 'mon_allow_pool_size_one=true', f'ms_async_op_threads={threads}']
+    settings = [*WITHOUT_KEYS, 'mon_allow_pool_size_one=true', f'osd_op_num_shards={threads}']
     return Cluster(binary, ['--osds', '1', *(f'--set={setting}' for setting in settings)], fast=False)
 
 

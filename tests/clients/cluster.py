@@ -29,7 +29,7 @@ FAST = dict(
 
 def fast_options():
     """THREADS in the environment is the number of threads that OSDs have for clients."""
-    options = dict(FAST, ms_async_op_threads=os.environ.get('THREADS', 1))
+    options = dict(FAST, osd_op_num_shards=os.environ.get('THREADS', 1))
     return [x for k, v in options.items() for x in ('--set', '%s=%s' % (k, v))]
 
 

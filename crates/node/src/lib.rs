@@ -14,6 +14,7 @@
 //! - [`Input::Wake`] arrives at [`Node::next_wakeup`] or soon after.
 //! - Messages from daemons are always delivered. Clients' operations, and what follows them, wait while
 //!   [`Node::client_room`] is 0.
+//! - A thread that serves clients' connections may offer their requests to a [`Shard`] first.
 
 #![forbid(unsafe_code)]
 
@@ -28,7 +29,9 @@ use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRea
 use types::options::Config;
 use types::{EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
 
+mod shard;
 mod timers;
+pub use shard::{Served, Shard};
 pub use timers::Timers;
 
 /// The time of an input.
@@ -402,6 +405,11 @@ pub trait Node {
     fn protection(&self) -> Protection {
         Protection::default()
     }
+
+    /// A shard for one more thread, if this node has any. To be called before [`Input::Start`].
+    fn new_shard(&mut self) -> Option<Box<dyn Shard>> {
+        None
+    }
 }
 
 impl<N: Node + ?Sized> Node for Box<N> {
@@ -435,6 +443,10 @@ impl<N: Node + ?Sized> Node for Box<N> {
 
     fn protection(&self) -> Protection {
         (**self).protection()
+    }
+
+    fn new_shard(&mut self) -> Option<Box<dyn Shard>> {
+        (**self).new_shard()
     }
 }
 

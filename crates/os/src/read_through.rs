@@ -14,11 +14,6 @@ pub trait ReadThrough {
     /// The store that reads.
     fn below(&self) -> &dyn ObjectRead;
 
-    /// Data that is known without it.
-    fn known(&self, _coll: Coll, _oid: &GHObject, _off: u64, _len: u64) -> Option<Bytes> {
-        None
-    }
-
     /// What counts as in memory.
     fn in_memory(&self) -> &dyn Residency {
         self.below().residency()
@@ -53,10 +48,7 @@ impl ReadThrough for ColdStore<'_> {
 
 impl<T: ReadThrough> ObjectRead for T {
     fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {
-        match self.known(coll, oid, off, len) {
-            Some(data) => Some(Ok(Some(data))),
-            None => self.below().try_read(coll, oid, off, len),
-        }
+        self.below().try_read(coll, oid, off, len)
     }
 
     fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {

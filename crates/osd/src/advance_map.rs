@@ -35,8 +35,9 @@ impl Osd {
 
     fn advance_one(&mut self, cx: &mut Cx, id: SpgId, map: &Arc<OsdMap>) {
         let (pgs, mut env) = self.pgs_and_env(cx, map);
-        let Some(pg) = pgs.get_mut(&id) else { return };
+        let Some(mut pg) = pgs.get_mut(&id) else { return };
         let children = if pg.map().epoch < map.epoch { pg.advance_map(&mut env) } else { Vec::new() };
+        drop(pg);
         self.perform(cx, id);
         if children.is_empty() {
             return;

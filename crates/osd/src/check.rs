@@ -25,8 +25,8 @@ impl Osd {
         let Some(maps) = &self.maps else { return };
         assert!(self.timers.is_set(&Timer::Tick), "there is no next tick");
         assert_eq!(maps.superblock.current_epoch, maps.epoch(), "the superblock names another map as the newest");
-        for (id, pg) in &self.pgs {
-            assert_eq!(pg.map().epoch, maps.epoch(), "pg {id} is not at the newest map");
+        for pg in self.pgs.inspect() {
+            assert_eq!(pg.map().epoch, maps.epoch(), "pg {} is not at the newest map", pg.id());
         }
         for id in &self.run_queue {
             assert!(self.pgs.contains_key(id), "pg {id} is to run and is not here");

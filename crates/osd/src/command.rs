@@ -16,6 +16,7 @@ use types::{HObject, PgId, SpgId};
 use crate::bench::Bench;
 use crate::compaction::Asker;
 use crate::context::Cx;
+use crate::shared_pgs::PgMut;
 use crate::{Osd, State, inspect};
 
 const fn read(sig: &'static str, help: &'static str) -> Command {
@@ -246,7 +247,7 @@ impl Osd {
 
     fn is_for_another_primary(&self, args: &Args) -> bool {
         let pgid = args.str("pgid").and_then(|pgid| pgid.parse::<PgId>().ok());
-        pgid.is_some_and(|pgid| !self.pgs.get(&SpgId::from(pgid)).is_some_and(Pg::is_primary))
+        pgid.is_some_and(|pgid| !self.pgs.get(&SpgId::from(pgid)).is_some_and(|pg| pg.is_primary()))
     }
 
     /// The admin socket: the same commands, with errors as text.
@@ -266,6 +267,7 @@ impl Osd {
     }
 
     fn run_command(&mut self, cx: &mut Cx, args: &Args) -> Result<Rendered, (i32, String)> {
+        self.collect_from_shards(cx.now);
         let prefix = args.prefix();
         if prefix == "assert" {
             // To test crash handling (Ceph: `debug_asok_assert_abort`).
@@ -415,11 +417,11 @@ impl Osd {
             "perf reset" => Reply::Tree(self.reset_counters(args.str("var").unwrap_or_default())),
             "dump_pg_recovery_stats" => Reply::Tree(self.state_times()),
             "reset_pg_recovery_stats" => {
-                self.pgs.values_mut().for_each(Pg::forget_state_times);
+                self.pgs.values_mut().for_each(|mut pg| pg.forget_state_times());
                 Reply::Text(String::new())
             }
             "dump_pgstate_history" => {
-                let pgs = self.pgs.values().map(Pg::state_history);
+                let pgs = self.pgs.values().map(|pg| pg.state_history());
                 Reply::Tree(Dump::obj().with("pgs", Dump::arr("pg", pgs)))
             }
             "dump_mempools" => Reply::Tree(self.mempools()),
@@ -445,7 +447,7 @@ impl Osd {
         })
     }
 
-    fn named_pg(&mut self, args: &Args) -> Result<&mut Pg, (i32, String)> {
+    fn named_pg(&mut self, args: &Args) -> Result<PgMut<'_>, (i32, String)> {
         let text = args.str("pgid").unwrap_or_default();
         let pgid: PgId = text.parse().map_err(|e| (EINVAL, format!("'{text}': {e}")))?;
         self.pgs.get_mut(&SpgId::from(pgid)).ok_or_else(|| (ENOENT, format!("i don't have pgid {pgid}")))

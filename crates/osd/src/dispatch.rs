@@ -99,7 +99,7 @@ impl Osd {
         let Some(maps) = &self.maps else { return };
         let (pgs, map, me) = (&self.pgs, maps.current(), self.setup.whoami);
         let leads = |id: SpgId| map.pg_exists(id.pgid) && map.pg_to_up_acting(id.pgid).acting_primary == me;
-        for conn in self.deferred.take_dropped(|id| !is_here(pgs.get(&id)) && leads(id)) {
+        for conn in self.deferred.take_dropped(|id| !is_here(pgs.get(&id).as_deref()) && leads(id)) {
             let peer = self.conns.get(&conn).map(|c| c.peer().name);
             // OSDs, which copy objects, repeat their requests by themselves.
             if let Some(client) = peer.filter(|name| !name.is_osd()) {
@@ -121,7 +121,7 @@ impl Osd {
         if self.deferred.drops(conn, id) {
             return;
         }
-        if is_here(self.pgs.get(&id)) {
+        if is_here(self.pgs.get(&id).as_deref()) {
             if self.deferred.has_any_for(conn, id) {
                 // The PG arrived while this OSD was down. Earlier operations go first, or an older write could replace
                 // a newer one.
@@ -183,9 +183,8 @@ impl Osd {
             return;
         }
         self.share_map(cx, conn, needs);
-        let pg = self.pgs.get(&id);
-        let remains = pg.and_then(|pg| pg.remains(&self.pg_cfg));
-        if pg.is_none() || remains.is_some() {
+        let remains = self.pgs.get(&id).and_then(|pg| pg.remains(&self.pg_cfg));
+        if !self.pgs.contains_key(&id) || remains.is_some() {
             let Some(map) = self.maps.as_ref().map(|maps| maps.current().clone()) else { return };
             match pg::stray_message(&mut self.env(cx, &map), &msg, remains.as_ref()) {
                 Stray::Create => self.create_pg_for_peer(cx, id, &msg, remains),
@@ -349,8 +348,9 @@ mod tests {
         let order = messages::MOSDScrub2 { epoch: 3, scrub_pgs: vec![absent()], ..Default::default() };
         send(&mut osd, 7, Endpoint::Mgr, order);
         create(&mut osd, &mut Cx { now: at(2), store: &store, out: &mut Vec::new() });
-        let is_ordered =
-            |osd: &Osd| osd.pgs[&absent()].scrub_schedule(&osd.pg_cfg.scrub).to_json().contains(r#""forced":true"#);
+        let is_ordered = |osd: &Osd| {
+            osd.pgs.get(&absent()).unwrap().scrub_schedule(&osd.pg_cfg.scrub).to_json().contains(r#""forced":true"#)
+        };
         assert!(!is_ordered(&osd));
         let (mut osd, _) = learn(osd, &store, Incremental::new(Uuid::default(), 3), 3);
         osd.retry_deferred(&mut Cx { now: at(3), store: &store, out: &mut Vec::new() });
@@ -367,7 +367,7 @@ mod tests {
         write(&mut osd, cx, 2);
         osd.state = State::Active;
         osd.activate_all(cx);
-        let tids = osd.pgs[&absent()].ops_in_flight().into_iter().filter_map(|op| Some(op.client?.tid));
+        let tids = osd.pgs.get(&absent()).unwrap().ops_in_flight().into_iter().filter_map(|op| Some(op.client?.tid));
         assert_eq!(tids.collect::<Vec<_>>(), [1, 2]);
     }
 
@@ -382,7 +382,7 @@ mod tests {
         assert_eq!(osd.client_room(), 500);
         create(&mut osd, cx);
         write(&mut osd, cx, 21);
-        assert!(osd.pgs[&absent()].ops_in_flight().is_empty(), "it must not pass those that were dropped");
+        assert!(osd.pgs.get(&absent()).unwrap().ops_in_flight().is_empty(), "it must not pass those that were dropped");
         osd.retry_deferred(cx);
         // So that it sends all of them again.
         assert!(out.iter().any(|o| matches!(o, Output::Close { conn: ConnId(7) })));

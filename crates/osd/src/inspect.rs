@@ -13,7 +13,7 @@ use crate::context::Cx;
 impl Osd {
     /// The watchers of objects in PGs that this OSD leads.
     pub(crate) fn dump_watchers(&self) -> Dump {
-        let led = self.pgs.values().filter(|pg| pg.is_primary());
+        let led: Vec<_> = self.pgs.values().filter(|pg| pg.is_primary()).collect();
         let watch = |(soid, (cookie, name), timeout, addr): (&HObject, &WatchKey, Duration, &EntityAddr)| {
             Dump::obj()
                 .with("namespace", String::from_utf8_lossy(soid.nspace.as_bytes()).into_owned())
@@ -23,17 +23,17 @@ impl Osd {
                 .with("timeout", timeout.as_secs())
                 .with("entity_addr_t", addr.dump())
         };
-        Dump::arr("watch", led.flat_map(pg::Pg::watchers).map(watch).collect::<Vec<_>>())
+        Dump::arr("watch", led.iter().flat_map(|pg| pg.watchers()).map(watch).collect::<Vec<_>>())
     }
 
     /// How long the same watches last without another ping. (Not in Ceph.)
     pub(crate) fn dump_watch_timeouts(&self, cx: &Cx) -> Dump {
-        let led = self.pgs.values().filter(|pg| pg.is_primary());
+        let led: Vec<_> = self.pgs.values().filter(|pg| pg.is_primary()).collect();
         let watch = |((cookie, name), deadline): (&WatchKey, Duration)| {
             let left = deadline.saturating_sub(cx.now.mono).as_secs_f64().ceil() as u64;
             Dump::obj().with("client", name.to_string()).with("cookie", *cookie).with("seconds_left", left)
         };
-        Dump::arr("watch", led.flat_map(pg::Pg::watch_deadlines).map(watch).collect::<Vec<_>>())
+        Dump::arr("watch", led.iter().flat_map(|pg| pg.watch_deadlines()).map(watch).collect::<Vec<_>>())
     }
 
     pub(crate) fn dump_blocklist(&self) -> Dump {

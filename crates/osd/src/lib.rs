@@ -4,6 +4,7 @@
 //! - joins the cluster ([`boot`]) and leaves it ([`shutdown`]),
 //! - receives and stores maps ([`map_updates`], [`maps`]), and advances its PGs to them ([`advance_map`]),
 //! - passes messages to PGs ([`dispatch`]) and performs their outputs ([`pgs`]),
+//! - lets other threads answer reads ([`shards`], [`shared_pgs`]),
 //! - limits what recovery uses ([`recovery`]),
 //! - monitors other OSDs ([`heartbeat`], [`pings`]),
 //! - reports to the monitors ([`mon_requests`]) and the manager ([`mgr_session`]).
@@ -56,6 +57,8 @@ mod recovery_throttle;
 mod removals;
 mod reserver;
 mod sessions;
+mod shards;
+mod shared_pgs;
 mod shutdown;
 #[cfg(test)]
 mod testing;
@@ -70,11 +73,13 @@ use heartbeat::Heartbeats;
 use maps::Maps;
 use messages::Message;
 use monclient::{MonAddr, MonClient};
-use node::{ConnId, Input, Listening, Logging, Node, Now, OpenFiles, Output, Timers, Token};
+use node::{ConnId, Input, Listening, Logging, Node, Now, OpenFiles, Output, Shard, Timers, Token};
 use os::{Access, ObjectRead, Payload};
 use pg::scrub::ScrubSlots;
 use pg::track::Tracker;
-use pg::{Pg, PgConfig, PgOutput, Refusals, Tokens};
+use pg::{PgConfig, PgOutput, Refusals, Tokens};
+pub use shared_pgs::PgRef;
+use shared_pgs::Pgs;
 pub use shutdown::STORE_FAILED;
 use sorted::SortedMap;
 use types::options::{Config, Source, Vars};
@@ -167,7 +172,8 @@ pub struct Osd {
     markdowns: markdowns::Markdowns,
 
     // --- PGs and their work
-    pgs: BTreeMap<SpgId, Pg>,
+    pgs: Pgs,
+    shards: shards::Shards,
     pg_cfg: PgConfig,
     /// Outputs of the PG that was called last; empty between inputs.
     pg_out: Vec<PgOutput>,
@@ -238,7 +244,8 @@ impl Osd {
             heartbeats: Heartbeats::new(&cfg, setup.whoami),
             heartbeat_peers_changed: false,
             markdowns: markdowns::Markdowns::default(),
-            pgs: BTreeMap::new(),
+            pgs: Pgs::default(),
+            shards: shards::Shards::default(),
             pg_cfg: PgConfig::for_disk(&cfg, 0, setup.is_rotational()),
             pg_out: Vec::new(),
             run_queue: BTreeSet::new(),
@@ -277,8 +284,8 @@ impl Osd {
     }
 
     /// The PGs here, for tests and tools.
-    pub fn pgs(&self) -> impl Iterator<Item = &Pg> {
-        self.pgs.values()
+    pub fn pgs(&self) -> impl Iterator<Item = PgRef<'_>> {
+        self.pgs.inspect()
     }
 
     /// How many bad copies were repaired here since the OSD started.
@@ -311,6 +318,7 @@ impl Osd {
         self.protection = Protection::configured(&self.cfg);
         self.slots.configure(&self.cfg);
         self.scrubs.set_max(self.cfg.u64("osd_max_scrubs") as usize);
+        self.shards.are_outdated = true;
         self.delay_recovery(now);
         self.plan_tick(now);
     }
@@ -342,6 +350,7 @@ impl Osd {
     /// Runs about once a second.
     fn tick(&mut self, cx: &mut Cx) {
         self.plan_tick(cx.now);
+        self.collect_from_shards(cx.now);
         match self.state {
             State::PreBoot => self.try_boot(cx),
             State::WaitingForHealthy => self.boot_if_healthy(cx),
@@ -369,8 +378,8 @@ impl Osd {
         self.trim_idle_log(cx);
         self.count_bytes_beyond_base(cx);
         self.repeat_late_requests(cx);
-        self.pgs.values_mut().for_each(Pg::release_reads_of_unfound);
-        self.client_room.check(cx.now.mono, self.pgs.values().flat_map(Pg::counted_ops));
+        self.pgs.values_mut().for_each(|mut pg| pg.release_reads_of_unfound());
+        self.client_room.check(cx.now.mono, self.pgs.values().flat_map(|pg| pg.counted_ops().collect::<Vec<_>>()));
         self.warn_of_slow_ops(cx.now);
         self.notice_hanging_disk(cx);
         self.warn_of_slow_disk(cx.now);
@@ -386,6 +395,7 @@ impl Node for Osd {
     fn handle(&mut self, now: Now, store: &dyn ObjectRead, input: Input, out: &mut Vec<Output>) {
         let cx = &mut Cx { now, store, out };
         self.space.begin_input();
+        self.pgs.release();
         match input {
             Input::Start => self.start(cx),
             Input::Message { conn, via, msg } => self.message(cx, conn, via, msg),
@@ -426,7 +436,12 @@ impl Node for Osd {
         // Any input may have freed a slot.
         self.grant_slots(cx);
         self.share_requested_maps(cx);
+        self.update_shards();
         self.check(cx);
+        // Otherwise the next input does that, when the store has the transactions.
+        if !cx.out.iter().any(|output| matches!(output, Output::Submit { .. })) {
+            self.pgs.release();
+        }
     }
 
     fn client_room(&self) -> u64 {
@@ -457,6 +472,10 @@ impl Node for Osd {
 
     fn protection(&self) -> Protection {
         self.protection
+    }
+
+    fn new_shard(&mut self) -> Option<Box<dyn Shard>> {
+        Some(self.add_shard())
     }
 
     fn runnable(&self) -> bool {

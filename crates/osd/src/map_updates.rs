@@ -6,7 +6,6 @@ use std::time::Duration;
 use messages::MOSDMap;
 use node::{ConnId, Endpoint, Level, Output};
 use osdmap::OsdMap;
-use pg::Pg;
 use types::{Epoch, OsdId, error_chain};
 
 use crate::Osd;
@@ -225,7 +224,7 @@ impl Osd {
     pub(crate) fn trim_maps(&mut self, cx: &mut Cx) {
         let Some(maps) = &mut self.maps else { return };
         // After a restart a PG continues from the epoch that it has stored, which may be older than its current one.
-        let needed = self.pgs.values().map(Pg::stored_at).min().unwrap_or(maps.epoch());
+        let needed = self.pgs.values().map(|pg| pg.stored_at()).min().unwrap_or(maps.epoch());
         let txn = maps.trim(needed.min(self.cluster_maps.oldest));
         if let Some(txn) = txn.or_else(|| maps.trim_stragglers(cx.store, needed)) {
             self.submit_own(cx, txn);

@@ -32,9 +32,9 @@ impl Osd {
 
     /// Counts the memory that [`BASE`] does not include, and adapts the caches.
     pub(crate) fn count_bytes_beyond_base(&mut self, cx: &mut Cx) {
-        self.scrubs.finding_bytes = self.pgs.values().filter_map(Pg::scrub_results).map(|found| found.bytes()).sum();
-        let bytes = self.scrubs.finding_bytes + self.pgs.values().map(Pg::missing_bytes).sum::<usize>();
-        let logs = self.pgs.values().map(Pg::log_bytes).sum::<usize>() as u64;
+        self.scrubs.finding_bytes = self.pgs.values().filter_map(|pg| Some(pg.scrub_results()?.bytes())).sum();
+        let bytes = self.scrubs.finding_bytes + self.pgs.values().map(|pg| pg.missing_bytes()).sum::<usize>();
+        let logs = self.pgs.values().map(|pg| pg.log_bytes()).sum::<usize>() as u64;
         let bytes = (bytes as u64 + logs.saturating_sub(LOGS)) / STEP * STEP;
         if bytes != std::mem::replace(&mut self.bytes_beyond_base, bytes) {
             self.update_cache_bytes(cx);
@@ -43,9 +43,10 @@ impl Osd {
 
     /// Trims the log of one PG that exceeds its share and has no writes to do that. All at once would hold up clients.
     pub(crate) fn trim_idle_log(&mut self, cx: &mut Cx) {
-        if let Some((&id, _)) = self.pgs.iter().find(|(_, pg)| pg.has_idle_log_to_trim(&self.pg_cfg)) {
+        let first = |is_due: &dyn Fn(&Pg) -> bool| self.pgs.values().find(|pg| is_due(pg)).map(|pg| pg.id());
+        if let Some(id) = first(&|pg| pg.has_idle_log_to_trim(&self.pg_cfg)) {
             self.with_pg(cx, id, Pg::trim_idle_log);
-        } else if let Some((&id, _)) = self.pgs.iter().find(|(_, pg)| pg.has_idle_dups(&self.pg_cfg, cx.now.mono)) {
+        } else if let Some(id) = first(&|pg| pg.has_idle_dups(&self.pg_cfg, cx.now.mono)) {
             self.with_pg(cx, id, Pg::drop_idle_dups);
         }
     }

@@ -120,7 +120,7 @@ impl Osd {
         (self.mgr.conn, self.mgr.connecting_since) = (None, None);
         self.mgr.period = None;
         // The next manager sends its own queries.
-        self.tracker.groups.set_queries(&PerfQueries::new());
+        self.set_perf_queries(&PerfQueries::new());
         self.timers.set(Timer::Report, now.mono + RETRY);
         true
     }
@@ -137,9 +137,14 @@ impl Osd {
             self.mgr.conn = Some(conn);
             self.mgr.period = Some(Duration::from_secs(m.stats_period.max(1).into()));
             self.mgr.threshold = u8::try_from(m.stats_threshold).unwrap_or(u8::MAX);
-            self.tracker.groups.set_queries(&m.osd_perf_metric_queries);
+            self.set_perf_queries(&m.osd_perf_metric_queries);
             self.timers.set(Timer::Report, now.mono);
         }
+    }
+
+    fn set_perf_queries(&mut self, queries: &PerfQueries) {
+        self.tracker.groups.set_queries(queries);
+        self.shards.are_outdated = true;
     }
 
     pub(crate) fn report_soon(&mut self, now: Now, id: SpgId) {
@@ -161,6 +166,7 @@ impl Osd {
         self.timers.set(Timer::Report, cx.now.mono + period);
         self.mgr.changed.clear();
         self.mgr.seq += 1;
+        self.collect_from_shards(cx.now);
         let mut report = MMgrReport::new(self.setup.whoami.to_string());
         let slow = self.slow_ops(cx.now);
         let oldest = u32::try_from(slow.oldest.as_secs()).unwrap_or(u32::MAX);
@@ -209,7 +215,7 @@ impl Osd {
     }
 
     fn pg_stats(&mut self, now: Now, store: &dyn ObjectRead) -> MPGStats {
-        let pg_stat = self.pgs.values_mut().filter_map(|pg| Some((pg.id().pgid, pg.stat(now)?))).collect();
+        let pg_stat = self.pgs.values_mut().filter_map(|mut pg| Some((pg.id().pgid, pg.stat(now)?))).collect();
         MPGStats {
             fsid: self.setup.fsid,
             epoch: self.epoch(),

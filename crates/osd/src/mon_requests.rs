@@ -37,7 +37,7 @@ impl Osd {
             return;
         }
         // Only primaries know when their PGs were last clean.
-        let led: Vec<&pg::Pg> = self.pgs.values().filter(|pg| pg.is_primary()).collect();
+        let led: Vec<_> = self.pgs.values().filter(|pg| pg.is_primary()).collect();
         let beacon = MOSDBeacon {
             paxos: Paxos { version: self.epoch().into(), ..Paxos::default() },
             pgs: led.iter().map(|pg| pg.id().pgid).collect(),

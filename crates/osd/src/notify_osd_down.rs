@@ -44,6 +44,7 @@ impl Osd {
         if !maps.iter().any(|map| map.marks_osd_down()) {
             return;
         }
+        self.collect_from_shards(cx.now);
         let recent = |(conn, c): (&ConnId, &Conn)| Some((*conn, c.recent_client_epoch(cx.now)?));
         let clients: Vec<(ConnId, Epoch)> = self.conns.iter().filter_map(recent).collect();
         for (conn, has) in clients {

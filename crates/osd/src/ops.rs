@@ -98,7 +98,7 @@ const NOT_TRACKED: &str = "op_tracker tracking is not enabled now, so no ops are
 impl Osd {
     /// In the order of arrival.
     fn ops_in_flight(&self) -> Vec<OpReport> {
-        let mut all: Vec<OpReport> = self.pgs.values().flat_map(pg::Pg::ops_in_flight).collect();
+        let mut all: Vec<OpReport> = self.pgs.values().flat_map(|pg| pg.ops_in_flight()).collect();
         all.extend(self.sub_ops.in_progress.iter().map(|(_, op, trace)| OpReport {
             description: op.describe(),
             client: None,
@@ -170,8 +170,8 @@ impl Osd {
             *slow.by_state.entry(state).or_default() += 1;
             *slow.by_pool.entry(pool).or_default() += 1;
         };
-        for (id, pg) in &self.pgs {
-            pg.slow_ops(before).for_each(|(since, state)| note(id.pgid.pool, since, state));
+        for pg in self.pgs.values() {
+            pg.slow_ops(before).for_each(|(since, state)| note(pg.id().pgid.pool, since, state));
         }
         for m in self.deferred.iter().filter(|m| m.arrived.mono < before) {
             if let Body::MOSDOp(op) = &m.msg.body {

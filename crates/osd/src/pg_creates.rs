@@ -64,7 +64,7 @@ impl Osd {
         let requested = &mut self.pg_creates.requested;
         // A copy that is being deleted has to be gone first.
         requested.retain(|id, r| {
-            r.due > map.epoch || map.pg_exists(id.pgid) && self.pgs.get(id).is_none_or(Pg::is_deleting)
+            r.due > map.epoch || map.pg_exists(id.pgid) && self.pgs.get(id).is_none_or(|pg| pg.is_deleting())
         });
         let due = requested.iter().filter(|(id, r)| r.due <= map.epoch && !self.pgs.contains_key(id));
         let mut due: Vec<SpgId> = due.map(|(id, _)| *id).collect();
@@ -111,7 +111,7 @@ impl Osd {
     /// An operator can request a PG that exists (`ceph osd force-create-pg`). One that is active is reported at once.
     /// Unlike in Ceph, where the pool stays incomplete, and keeps its `pg_num`, until that PG peers again.
     fn report_existing(&mut self, cx: &mut Cx, epoch: Epoch) {
-        let is_active = |id: &SpgId| self.pgs.get(id).is_some_and(Pg::is_active_everywhere);
+        let is_active = |id: &SpgId| self.pgs.get(id).is_some_and(|pg| pg.is_active_everywhere());
         let requested = self.pg_creates.requested.iter().filter(|(_, r)| r.due <= epoch);
         let active: Vec<SpgId> = requested.map(|(id, _)| *id).filter(is_active).collect();
         active.into_iter().for_each(|id| self.pg_created(cx, id.pgid));
@@ -190,7 +190,7 @@ mod tests {
             assert!(steps < 100);
         }
         assert!(steps > 10 && !osd.pg_creates.is_runnable(), "{steps}");
-        assert_eq!(osd.pgs[&id].info().history.same_primary_since, 50);
+        assert_eq!(osd.pgs.get(&id).unwrap().info().history.same_primary_since, 50);
     }
 
     #[test]

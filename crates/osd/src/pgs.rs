@@ -1,7 +1,6 @@
 //! The PGs of this OSD: calling them, and performing their outputs.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use pg::{Env, Pg, PgOutput};
 use types::{EntityName, Epoch, OsdId, PgInfo, SpgId, error_chain};
 
 use crate::context::Cx;
+use crate::shared_pgs::Pgs;
 use crate::{Osd, Timer, copy_from};
 
 impl Osd {
@@ -29,7 +29,7 @@ impl Osd {
     /// As [`Self::with_pg`], returning the result of the call, or `None` if the PG is not here.
     pub(crate) fn ask_pg<R>(&mut self, cx: &mut Cx, id: SpgId, call: impl FnOnce(&mut Pg, &mut Env) -> R) -> Option<R> {
         let map = self.maps.as_ref()?.current();
-        let pg = self.pgs.get_mut(&id)?;
+        let mut pg = self.pgs.get_mut(&id)?;
         let mut env = Env {
             now: cx.now,
             whoami: self.setup.whoami,
@@ -47,7 +47,7 @@ impl Osd {
             space: &mut self.space,
             out: &mut self.pg_out,
         };
-        let answer = call(pg, &mut env);
+        let answer = call(&mut pg, &mut env);
         match pg.next_wakeup() {
             // If the deadline has passed, the PG handles it in its next step. Waking it again at once would be a busy
             // loop.
@@ -60,8 +60,9 @@ impl Osd {
         if pg.wants_to_delete(cx.now) {
             self.removals.request(id, pg.urgency_of_deletion());
         }
-        if pg.holds_messages() && pg.remains(&self.pg_cfg).is_some() {
-            let held = pg.take_held();
+        let held = (pg.holds_messages() && pg.remains(&self.pg_cfg).is_some()).then(|| pg.take_held());
+        drop(pg);
+        if let Some(held) = held {
             self.deliver_again(cx.now, held);
         }
         for next in self.scrubs.take_granted() {
@@ -253,11 +254,7 @@ impl Osd {
     }
 
     /// The PGs, and what one of them needs to be called at this map.
-    pub(crate) fn pgs_and_env<'a>(
-        &'a mut self,
-        cx: &Cx<'a>,
-        map: &'a Arc<OsdMap>,
-    ) -> (&'a mut BTreeMap<SpgId, Pg>, Env<'a>) {
+    pub(crate) fn pgs_and_env<'a>(&'a mut self, cx: &Cx<'a>, map: &'a Arc<OsdMap>) -> (&'a mut Pgs, Env<'a>) {
         let env = Env {
             now: cx.now,
             whoami: self.setup.whoami,

@@ -197,14 +197,14 @@ impl Osd {
         // A piece from the primary that still waits belongs to a transfer that it has given up, and would disturb the new
         // one. But answers to our pulls stay until the interval ends: this one may be the late answer to a repeated pull.
         let key = (m.pgid, m.from.osd, first.soid.clone());
-        let is_answer = self.pgs.get(&m.pgid).is_none_or(Pg::is_primary);
+        let is_answer = self.pgs.get(&m.pgid).is_none_or(|pg| pg.is_primary());
         let mut waiting = self.recovery.deferred_pushes.remove(&key).unwrap_or_default();
         waiting
             .retain(|(_, old)| is_answer && matches!(&old.body, Body::MOSDPGPush(old) if old.min_epoch >= m.min_epoch));
         let promised = || {
             // A transfer that starts again must not wait for the space that is promised to itself.
             let has_begun = |pg: &Pg| m.pushes.iter().all(|push| pg.is_partly_recovered(&push.soid));
-            match self.pgs.get(&m.pgid).is_some_and(has_begun) {
+            match self.pgs.get(&m.pgid).as_deref().is_some_and(has_begun) {
                 true => 0,
                 false => self.pgs.values().map(|pg| pg.promised_bytes(now)).sum(),
             }
@@ -246,7 +246,7 @@ impl Osd {
         for (conn, msg) in std::mem::take(&mut self.recovery.deferred_pushes).into_values().flatten() {
             self.peer_message(cx, conn, msg);
         }
-        let waiting: Vec<SpgId> = self.pgs.iter().filter(|(_, pg)| pg.waits_for_room()).map(|(id, _)| *id).collect();
+        let waiting: Vec<SpgId> = self.pgs.values().filter(|pg| pg.waits_for_room()).map(|pg| pg.id()).collect();
         for id in waiting {
             self.with_pg(cx, id, Pg::recheck_space);
         }

@@ -53,7 +53,7 @@ impl Osd {
         let before = self.submitted.len();
         self.with_pg(cx, id, Pg::delete_some);
         self.removals.uncommitted.extend(self.submitted.get(before).map(|(token, _)| *token));
-        self.removals.prefetch = self.pgs.get(&id).and_then(Pg::prefetch_of_deletion);
+        self.removals.prefetch = self.pgs.get(&id).and_then(|pg| pg.prefetch_of_deletion());
     }
 }
 

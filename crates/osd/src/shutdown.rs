@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use messages::{MOSDMarkMeDown, Paxos};
 use node::{Level, Output};
-use pg::Pg;
 
 use crate::context::Cx;
 use crate::{Osd, State};
@@ -29,7 +28,7 @@ impl Osd {
         if self.state != State::Active || self.mon.conn().is_none() {
             return self.exit(cx);
         }
-        self.pgs.values_mut().for_each(Pg::resign);
+        self.pgs.values_mut().for_each(|mut pg| pg.resign());
         let epoch = self.epoch();
         let m = MOSDMarkMeDown {
             paxos: Paxos { version: epoch.into(), ..Paxos::default() },
@@ -61,6 +60,7 @@ impl Osd {
         };
         self.report_error(cx, format!("osd.{me}{STORE_FAILED}{why}. {advice}"));
         self.failed = true;
+        self.shards.are_outdated = true;
         self.shutdown(cx);
     }
 

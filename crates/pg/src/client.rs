@@ -20,14 +20,14 @@ use types::{EVersion, EntityAddrVec, EntityName, HObject, LogEntry, OsdReqId, fe
 
 use crate::client_load::Share;
 use crate::copy::PgCopy;
-use crate::env::{Env, PgOutput};
+use crate::env::{Env, OpSurroundings, PgOutput};
 use crate::injected_bugs::{self, Bug};
 use crate::lease::Readable;
 use crate::log::{PgLog, Recorded};
 use crate::missing;
 use crate::missing_loc::MissingLoc;
 use crate::object::Lock;
-use crate::ops::{self, Access, Blocked, Copied, Executed, OpEnv, Prefetched, WriteSet};
+use crate::ops::{self, Access, Blocked, Copied, Executed, OpEnv, Prefetched, Volume, WriteSet};
 use crate::perf_groups::Answered;
 use crate::pg::{Pg, Role};
 use crate::primary::{Phase, Primary};
@@ -36,7 +36,7 @@ use crate::replica_read::may_read_anywhere;
 use crate::scrub::Scrub;
 use crate::session::Session;
 use crate::space::{Admission, SpaceNeeded};
-use crate::track::{ClientInfo, Event, OpReport, Trace};
+use crate::track::{ClientInfo, Event, OpReport, Trace, Tracker};
 use crate::watch::{Effects, Expired};
 
 /// The connection of writes that no client asked for.
@@ -69,6 +69,45 @@ pub(crate) struct ClientOp {
 }
 
 impl ClientOp {
+    /// An op that has just arrived, and has no place in the order of its PG's ops yet.
+    pub fn new(
+        (conn, session): (ConnId, Arc<Session>),
+        (tid, priority): (u64, u16),
+        msg: Box<MOSDOp>,
+        access: Access,
+        share: Share,
+        trace: Box<Trace>,
+    ) -> Self {
+        Self {
+            reqid: msg.reqid(session.peer.name, tid),
+            conn,
+            session,
+            arrival: 0,
+            tid,
+            priority,
+            msg,
+            access,
+            prefetched: Prefetched::new(),
+            copied: None,
+            recorded: None,
+            space_needed: None,
+            lock: Lock::None,
+            share,
+            trace,
+        }
+    }
+
+    /// Ends the op, and returns the message for its client.
+    pub fn end(mut self, now: Now, tracker: &mut Tracker, reply: MOSDOpReply) -> Message {
+        if self.access.write {
+            self.trace.mark(now, Event::CommitSent);
+            tracker.answered(now, &self.trace);
+        }
+        let Self { trace, reqid, msg, session, tid, priority, .. } = self;
+        tracker.finish(now, trace, || (describe(reqid, &msg), Some(client_info(&session.peer, tid))));
+        Message::new(reply).with_tid(tid).with_priority(priority)
+    }
+
     pub fn is_watch(&self) -> bool {
         self.msg.ops.iter().any(|op| op.op == types::osd_op::op::WATCH)
     }
@@ -84,26 +123,11 @@ impl ClientOp {
             entity: String::new(),
             caps: "allow *".to_owned(),
         };
-        Self {
-            conn: OWN,
-            session: Arc::new(Session::new(peer)),
-            arrival: 0,
-            tid: 0,
-            priority: 0,
-            msg: Box::new(msg),
-            reqid: OsdReqId::default(),
-            access: Access::default(),
-            prefetched: Prefetched::new(),
-            copied: None,
-            recorded: None,
-            space_needed: None,
-            lock: Lock::None,
-            share: Share::default(),
-            trace: Box::default(),
-        }
+        let client = (OWN, Arc::new(Session::new(peer)));
+        Self::new(client, (0, 0), Box::new(msg), Access::default(), Share::default(), Box::default())
     }
 
-    fn may_read_anywhere(&self) -> bool {
+    pub fn may_read_anywhere(&self) -> bool {
         may_read_anywhere(&self.msg, self.access)
     }
 
@@ -247,7 +271,6 @@ impl Pg {
             }
             Body::MOSDOp(mut msg) => {
                 self.pg.drop_purged_snaps(&mut msg.snaps);
-                let reqid = msg.reqid(session.peer.name, tid);
                 match Access::of(&msg) {
                     Ok(access) => {
                         if is_copy_request(session, &msg)
@@ -256,28 +279,11 @@ impl Pg {
                             // It is repeated every few seconds, for as long as the first one waits.
                             return self.finish(env);
                         }
-                        let session = session.clone();
-                        let (prefetched, copied, lock) = (Prefetched::new(), None, Lock::None);
-                        let memory = self.pg.likely_memory(env.store, &session, &msg, access);
+                        let memory = self.pg.likely_memory(env.store, session, &msg, access);
                         let share = env.tracker.client_load().take(memory);
                         let trace = env.tracker.begin(since, env.now);
-                        let op = ClientOp {
-                            conn,
-                            session,
-                            arrival: self.pg.waiting.next_arrival(),
-                            tid,
-                            priority,
-                            msg,
-                            reqid,
-                            access,
-                            prefetched,
-                            copied,
-                            recorded: None,
-                            space_needed: None,
-                            lock,
-                            share,
-                            trace,
-                        };
+                        let mut op = ClientOp::new((conn, session.clone()), (tid, priority), msg, access, share, trace);
+                        op.arrival = self.pg.waiting.next_arrival();
                         self.admit(env, op);
                     }
                     Err(errno) => {
@@ -440,10 +446,10 @@ impl Primary {
         }
     }
 
-    /// Carries the op out, or puts it in the list of what it has to wait for.
+    /// Carries the op out, or puts it in the list of what it has to wait for. What a read must wait for here must also keep it
+    /// from [`shard_read`](crate::shard_read).
     fn admit(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp) {
-        let pgid = pg.id.pgid;
-        if !op.access.pg_op && !op.msg.hobj.in_pg(pgid, pgid.split_bits(pg.pool.pg_num)) {
+        if !op.access.pg_op && !pg.holds(&op.msg.hobj) {
             // The client used another map, or made a mistake: the object is not in this PG.
             return drop_op(env, &op);
         }
@@ -574,9 +580,7 @@ impl Primary {
             }
             Executed::Reply { reply, effects, read } => {
                 self.unlock(pg, &mut op);
-                let sum = &mut pg.info.stats.stats.sum;
-                sum.num_rd += read.ops;
-                sum.num_rd_kb += read.kib;
+                pg.count_read(read);
                 if let Some(effects) = effects {
                     pg.apply_effects(env, *effects);
                 }
@@ -816,6 +820,12 @@ impl PgCopy {
         env.out.extend(ops.map(|op| op.conn).chain(self.backoffs.conns()).map(|conn| PgOutput::Recall { conn }));
     }
 
+    /// Whether an object belongs to this PG.
+    pub(crate) fn holds(&self, soid: &HObject) -> bool {
+        let pgid = self.id.pgid;
+        soid.in_pg(pgid, pgid.split_bits(self.pool.pg_num))
+    }
+
     /// Whether the client will resend this op, perhaps to another OSD, so that it must not be carried out here (Ceph:
     /// `can_discard_op`).
     fn is_outdated(&self, op: &ClientOp) -> bool {
@@ -829,6 +839,17 @@ impl PgCopy {
         &mut self,
         primary: Option<&Primary>,
         env: &Env,
+        op: &ClientOp,
+        f: impl FnOnce(&mut OpEnv) -> R,
+    ) -> R {
+        let &Env { now, store, cfg, failsafe_full, .. } = env;
+        self.with_op_env_in(primary, OpSurroundings { now, store, cfg, failsafe_full }, op, f)
+    }
+
+    pub(crate) fn with_op_env_in<R>(
+        &mut self,
+        primary: Option<&Primary>,
+        env: OpSurroundings,
         op: &ClientOp,
         f: impl FnOnce(&mut OpEnv) -> R,
     ) -> R {
@@ -893,32 +914,33 @@ impl PgCopy {
 
     /// Answers an op; that is its end.
     pub(crate) fn reply(&self, env: &mut Env, op: ClientOp, reply: MOSDOpReply) {
-        let returned = reply.data_len();
-        op.note_reply_size(returned);
-        self.count(env, &op, bytes_in(&op.msg), returned);
+        self.count(env.now, env.tracker, &op, &reply);
         self.end_op(env, op, reply);
     }
 
     /// The same without counting it as served.
-    pub(crate) fn end_op(&self, env: &mut Env, mut op: ClientOp, reply: MOSDOpReply) {
-        let msg = Message::new(reply).with_tid(op.tid).with_priority(op.priority);
-        env.out.push(PgOutput::ToClient { conn: op.conn, msg, after: None });
-        if op.access.write {
-            op.trace.mark(env.now, Event::CommitSent);
-            env.tracker.answered(env.now, &op.trace);
-        }
-        let ClientOp { trace, reqid, msg, session, tid, .. } = op;
-        env.tracker.finish(env.now, trace, || (describe(reqid, &msg), Some(client_info(&session.peer, tid))));
+    pub(crate) fn end_op(&self, env: &mut Env, op: ClientOp, reply: MOSDOpReply) {
+        let conn = op.conn;
+        env.out.push(PgOutput::ToClient { conn, msg: op.end(env.now, env.tracker, reply), after: None });
     }
 
-    fn count(&self, env: &mut Env, op: &ClientOp, bytes_in: u64, bytes_out: u64) {
+    /// Counts an op as served.
+    pub(crate) fn count(&self, now: Now, tracker: &mut Tracker, op: &ClientOp, reply: &MOSDOpReply) {
         let (reads, writes) = (op.access.read, op.access.write);
-        env.tracker.count(env.now, &op.trace, (reads, writes), bytes_in, bytes_out);
-        if !env.tracker.groups.is_idle() {
-            let took = env.now.mono.saturating_sub(op.trace.initiated());
+        let (bytes_in, bytes_out) = (bytes_in(&op.msg), reply.data_len());
+        op.note_reply_size(bytes_out);
+        tracker.count(now, &op.trace, (reads, writes), bytes_in, bytes_out);
+        if !tracker.groups.is_idle() {
+            let took = now.mono.saturating_sub(op.trace.initiated());
             let (osd, peer, reqid, msg) = (self.whoami, &op.session.peer, op.reqid, &*op.msg);
-            env.tracker.groups.add(&Answered { osd, peer, reqid, msg, reads, writes, took, bytes_in, bytes_out });
+            tracker.groups.add(&Answered { osd, peer, reqid, msg, reads, writes, took, bytes_in, bytes_out });
         }
+    }
+
+    pub(crate) fn count_read(&mut self, read: Volume) {
+        let sum = &mut self.info.stats.stats.sum;
+        sum.num_rd += read.ops;
+        sum.num_rd_kb += read.kib;
     }
 
     fn reply_error(&self, env: &mut Env, op: ClientOp, result: i32) {

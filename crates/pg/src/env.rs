@@ -47,6 +47,15 @@ pub struct Env<'a> {
     pub out: &'a mut Vec<PgOutput>,
 }
 
+/// The part of an [`Env`] that an op vector depends on.
+#[derive(Clone, Copy)]
+pub(crate) struct OpSurroundings<'a> {
+    pub now: Now,
+    pub store: &'a dyn ObjectRead,
+    pub cfg: &'a PgConfig,
+    pub failsafe_full: bool,
+}
+
 impl Env<'_> {
     pub(crate) fn send_osd(&mut self, osd: OsdId, msg: impl Into<Message>) {
         self.out.push(PgOutput::ToOsd { osd, msg: msg.into(), after: None });

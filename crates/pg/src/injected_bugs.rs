@@ -40,10 +40,12 @@ pub enum Bug {
     IgnoredDigests,
     /// A replica serves a blocklisted client's successor while its primary still takes that client's writes.
     UnfencedRead,
+    /// A shard reads an object whose last write has not committed.
+    UnlockedShardRead,
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 18] = [
+    pub const ALL: [(&str, Self); 19] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -62,6 +64,7 @@ impl Bug {
         ("lost-update", Self::LostUpdate),
         ("ignored-digests", Self::IgnoredDigests),
         ("unfenced-read", Self::UnfencedRead),
+        ("unlocked-shard-read", Self::UnlockedShardRead),
     ];
 }
 

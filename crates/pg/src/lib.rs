@@ -19,6 +19,7 @@
 //!   the PG's is kept until the PG has it.
 //! - [`Pg::committed`] and [`Pg::read_done`] answer what the PG asked for; [`Pg::step`] goes on with
 //!   what needs no answer, and [`Pg::wake`] comes when [`Pg::next_wakeup`] says.
+//! - Between these calls, other threads may try [`Pg::read_on_shard`].
 
 #![forbid(unsafe_code)]
 
@@ -87,6 +88,7 @@ mod route;
 mod salvage;
 pub mod scrub;
 mod session;
+mod shard_read;
 mod shared_blocks;
 mod snap_map;
 mod snap_recovery;
@@ -117,6 +119,7 @@ pub use remove::Urgency;
 pub use replica_read::answer_without_pg;
 pub use route::{Stray, route, stray_message};
 pub use session::Session;
+pub use shard_read::ShardEnv;
 pub use snap_map::clone_index;
 pub use space::{PeerSpace, PoolSize};
 pub use state_history::{StateTimes, add_times, dump_times};

@@ -223,6 +223,11 @@ impl ObjectContexts {
         self.slots.get(soid).is_some_and(|s| matches!(s.rw, RwState::Writers(_)))
     }
 
+    /// Whether a read would get its lock.
+    pub fn is_readable(&self, soid: &HObject) -> bool {
+        self.slots.get(soid).is_none_or(|s| s.rw.taken(Lock::Read).is_some())
+    }
+
     /// Whether an op holds a lock on the object.
     pub fn is_locked(&self, soid: &HObject) -> bool {
         self.slots.get(soid).is_some_and(|s| s.rw != RwState::Free)

@@ -30,6 +30,11 @@ impl Latency {
         self.sum += took;
     }
 
+    fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        self.sum += other.sum;
+    }
+
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -86,6 +91,10 @@ impl Histogram {
         self.0[bucket(nanos, QUANT_TIME) * BUCKETS + bucket(bytes, QUANT_SIZE)] += 1;
     }
 
+    fn take_from(&mut self, other: &mut Self) {
+        self.0.iter_mut().zip(&mut other.0).for_each(|(sum, count)| *sum += std::mem::take(count));
+    }
+
     fn dump(&self) -> Dump {
         let axes = [axis("Latency (usec)", QUANT_TIME), axis("Request size (bytes)", QUANT_SIZE)];
         let rows = self.0.chunks(BUCKETS).map(|row| Dump::arr("value", row.iter().copied()));
@@ -110,6 +119,15 @@ impl Kind {
         self.prepare.add(took.prepare);
         self.bytes_in += bytes_in;
         self.bytes_out += bytes_out;
+    }
+
+    fn take_from(&mut self, other: &mut Self) {
+        let other = std::mem::take(other);
+        self.latency.merge(other.latency);
+        self.process.merge(other.process);
+        self.prepare.merge(other.prepare);
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
     }
 }
 
@@ -154,6 +172,15 @@ impl OpCounts {
                 self.reads.add(took, bytes_in, bytes_out);
                 self.reads_out.add(took.whole, bytes_out);
             }
+        }
+    }
+
+    /// Moves the counts of a shard here. It only reads.
+    pub(crate) fn take_reads_from(&mut self, shard: &mut Self) {
+        if shard.all.latency.count > 0 {
+            self.all.take_from(&mut shard.all);
+            self.reads.take_from(&mut shard.reads);
+            self.reads_out.take_from(&mut shard.reads_out);
         }
     }
 

@@ -118,6 +118,14 @@ impl ActiveQuery {
     }
 }
 
+/// Adds to the counters of a group, which has none if it is new.
+fn add_to(sums: &mut Vec<(u64, u64)>, increments: impl ExactSizeIterator<Item = (u64, u64)>) {
+    sums.resize(increments.len(), (0, 0));
+    for (sum, (value, count)) in sums.iter_mut().zip(increments) {
+        *sum = (sum.0.saturating_add(value), sum.1.saturating_add(count));
+    }
+}
+
 /// The queries that the manager has asked for.
 #[derive(Debug, Default)]
 pub struct PerfGroups(Vec<ActiveQuery>);
@@ -141,11 +149,22 @@ impl PerfGroups {
     pub fn add(&mut self, op: &Answered) {
         for active in &mut self.0 {
             let Some(key) = active.key(op) else { continue };
-            let counters = &active.query.counters;
-            let sums = active.groups.entry(key).or_insert_with(|| vec![(0, 0); counters.len()]);
-            for (sum, counter) in sums.iter_mut().zip(counters) {
-                let (value, count) = op.increment(*counter);
-                *sum = (sum.0.saturating_add(value), sum.1.saturating_add(count));
+            let increments = active.query.counters.iter().map(|counter| op.increment(*counter));
+            add_to(active.groups.entry(key).or_default(), increments);
+        }
+    }
+
+    /// Makes a shard count for the same queries.
+    pub fn pass_queries_to(&self, shard: &mut Self) {
+        shard.set_queries(&self.0.iter().map(|active| (active.query.clone(), active.limits.clone())).collect());
+    }
+
+    /// Moves the counts of a shard here.
+    pub(crate) fn take_from(&mut self, shard: &mut Self) {
+        for theirs in &mut shard.0 {
+            let Some(ours) = self.0.iter_mut().find(|ours| ours.query == theirs.query) else { continue };
+            for (key, sums) in std::mem::take(&mut theirs.groups) {
+                add_to(ours.groups.entry(key).or_default(), sums.into_iter());
             }
         }
     }

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use messages::{MOSDOp, MOSDOpReply};
-use node::Level;
+use node::{Level, Now};
 use types::errno::EAGAIN;
 use types::{EVersion, Epoch, HObject, SNAP_HEAD, osd_flag};
 
@@ -57,12 +57,26 @@ impl Replica {
         self.phase == Phase::Active && leased && pg.is_acting(pg.whoami) && !pg.info.is_incomplete()
     }
 
-    /// A client's read has come to a replica.
-    pub(crate) fn read_at_replica(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp) {
+    /// Whether this copy has what the op reads, apart from writes in progress.
+    fn has_object_of(&self, pg: &PgCopy, op: &ClientOp) -> bool {
         let head = op.head();
         // Its snapset may not have all clones yet ([`crate::given_up`]).
         let may_miss_clone = op.msg.hobj.snap != SNAP_HEAD && pg.log.newest(&head).is_some_and(is_given_up);
-        if !pg.is_plain_read(&op) || self.recovered.contains_key(&head) || may_miss_clone {
+        pg.is_plain_read(op) && !self.recovered.contains_key(&head) && !may_miss_clone
+    }
+
+    /// Whether [`Self::read_at_replica`] would carry out this op, if its client has the capabilities.
+    pub(crate) fn may_read_now(&self, pg: &PgCopy, now: Now, op: &ClientOp) -> bool {
+        op.may_read_anywhere()
+            && self.has_object_of(pg, op)
+            && self.may_read(pg, now.mono)
+            && pg.is_committed(&op.head())
+    }
+
+    /// A client's read has come to a replica.
+    pub(crate) fn read_at_replica(&mut self, pg: &mut PgCopy, env: &mut Env, mut op: ClientOp) {
+        let head = op.head();
+        if !self.has_object_of(pg, &op) {
             return pg.send_to_primary(env, op);
         }
         let permitted = self.may_read(pg, env.now.mono) || injected_bugs::has(Bug::EndlessReplicaLease);
@@ -133,11 +147,10 @@ impl Pg {
 impl PgCopy {
     /// Whether it only reads an object of this PG, and was sent with a map of this interval.
     fn is_plain_read(&self, op: &ClientOp) -> bool {
-        let pgid = self.id.pgid;
         op.msg.map_epoch >= self.info.history.same_interval_since
             && !op.access.write_ordered()
             && !op.access.pg_op
-            && op.msg.hobj.in_pg(pgid, pgid.split_bits(self.pool.pg_num))
+            && self.holds(&op.msg.hobj)
     }
 
     /// Whether all members are known to have what was last written to an object and its clones.

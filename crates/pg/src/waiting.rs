@@ -50,6 +50,12 @@ impl Waiting {
         self.for_lock.get(head).is_some_and(|ops| !ops.is_empty())
     }
 
+    /// Whether a read of this object that arrives now might have to go behind an op that waits.
+    pub fn may_delay(&self, head: &HObject) -> bool {
+        let queues = [&self.ready, &self.for_active, &self.for_readable];
+        queues.iter().any(|ops| !ops.is_empty()) || self.is_lock_wanted(head)
+    }
+
     /// Whether an op that arrived before this one waits for the lock on its object.
     pub fn is_lock_wanted_before(&self, head: &HObject, op: &ClientOp) -> bool {
         self.for_lock.get(head).and_then(|ops| ops.iter().next()).is_some_and(|first| first.arrival <= op.arrival)

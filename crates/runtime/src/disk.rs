@@ -126,10 +126,8 @@ pub trait BulkRead: Send + Sync {
     /// As [`ObjectRead::read`].
     fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError>;
 
-    /// Data that is in memory. `None` if it is not, or if the object does not exist.
-    fn try_read(&self, _coll: Coll, _oid: &GHObject, _off: u64, _len: u64) -> Option<Bytes> {
-        None
-    }
+    /// All that [`Disk::reader`] can read, for shards.
+    fn reader(&self) -> &dyn ObjectRead;
 
     /// Reads what [`os::Residency::would_wait`] is about.
     fn prefetch(&self, _accesses: &[Access]) {}
@@ -152,10 +150,14 @@ impl MemDisk {
     }
 }
 
-/// All reads of a [`MemDisk`] succeed at once, so this is never used.
-struct NoBulk;
+/// All reads of a [`MemDisk`] succeed at once, and other threads see it as empty.
+struct NoBulk(MemStore);
 
 impl BulkRead for NoBulk {
+    fn reader(&self) -> &dyn ObjectRead {
+        &self.0
+    }
+
     fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<Bytes>, ReadError> {
         Ok(None)
     }
@@ -187,7 +189,7 @@ impl Disk for MemDisk {
     }
 
     fn bulk_reader(&self) -> Arc<dyn BulkRead> {
-        Arc::new(NoBulk)
+        Arc::new(NoBulk(MemStore::new()))
     }
 }
 

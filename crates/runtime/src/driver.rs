@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use msgr::LinkError;
 use node::{Input, Node, Now};
@@ -16,9 +16,10 @@ use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
 use store::{ReadRequest, Scattered};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use types::{UTime, error_chain};
+use types::error_chain;
 
 use crate::allocator;
+use crate::clock;
 use crate::describe;
 use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
 use crate::files::FileWatch;
@@ -55,16 +56,16 @@ const GATHER_BYTES_MAX: usize = 256 << 10;
 /// How often the node is told the machine's load.
 const LOAD_EVERY: Duration = Duration::from_secs(60);
 /// How long a node that has ended may take for its last writes and messages.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Measures [`TIME_SLICE`] from its first use, since the time is only read when an input is handled.
 #[derive(Default)]
-struct TimeSlice {
+pub(crate) struct TimeSlice {
     began: Option<Duration>,
 }
 
 impl TimeSlice {
-    fn is_over(&mut self, now: Duration) -> bool {
+    pub fn is_over(&mut self, now: Duration) -> bool {
         self.used(now) >= TIME_SLICE
     }
 
@@ -132,9 +133,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
         let (internal_tx, internal) = mpsc::unbounded_channel();
         let control = Control::new(&mut config, &ready)?;
         let bulk = disk.bulk_reader();
-        let workers = Workers::start(config.workers, config.limits, &bulk, SHUTDOWN_TIMEOUT)?;
         let mut shell = Shell::new(node, addresses, config.identity, config.limits);
-        shell.hire(config.workers);
+        let started = Instant::now();
+        let workers = Workers::start((0..config.workers).map(|_| shell.hire()), &bulk, started)?;
         Ok(Self {
             shell,
             bulk,
@@ -155,7 +156,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             internal,
             control,
             store_failed: false,
-            started: Instant::now(),
+            started,
             mono: Duration::ZERO,
             load_at: Duration::ZERO,
             release_at: Duration::ZERO,
@@ -267,7 +268,6 @@ impl<N: Node, D: Disk> Driver<N, D> {
             let Some((worker, reports)) = self.workers.next() else { break };
             self.shell.receive(worker, reports);
             self.settle();
-            self.workers.handled();
             self.pass_orders();
         }
         // One time slice for each client, as without workers.
@@ -303,9 +303,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
     }
 
     fn now(&mut self) -> Now {
-        let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.mono = self.started.elapsed();
-        Now { mono: self.mono, wall: UTime::from_duration(wall) }
+        let now = clock::now(self.started);
+        self.mono = now.mono;
+        now
     }
 
     /// Waits for an event; returns `false` if there already was one.

@@ -19,6 +19,7 @@
 
 mod admin;
 mod allocator;
+mod clock;
 mod describe;
 mod disk;
 mod driver;

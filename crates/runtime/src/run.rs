@@ -31,7 +31,7 @@ pub struct RuntimeConfig {
     pub read_threads: usize,
     /// The maximum number of messages whose data is compressed at once.
     pub compression_threads: usize,
-    /// How many threads serve the sockets of clients beside the node's own. With 0, that does it all.
+    /// How many threads serve clients beside the node's own, each with a [`node::Shard`]. With 0, that does it all.
     pub workers: usize,
     /// Limits for each client.
     pub limits: Limits,

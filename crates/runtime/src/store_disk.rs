@@ -140,8 +140,8 @@ impl BulkRead for Reader {
         Reader::scrub(self, read)
     }
 
-    fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Bytes> {
-        self.try_read_now(coll, oid, off, len).flatten()
+    fn reader(&self) -> &dyn ObjectRead {
+        self
     }
 
     fn prefetch(&self, accesses: &[Access]) {

@@ -5,18 +5,19 @@
 //! - If a worker panics, the daemon does, too.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 use std::{future::poll_fn, io, net};
 
 use anyhow::Context as _;
-use shell::{Lent, Limits, LinkId, Orders, Reports, Sockets as _, Worker};
+use shell::{Lent, LinkId, Orders, Reports, Sockets as _, Worker};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::allocator;
+use crate::clock;
 use crate::disk::BulkRead;
+use crate::driver::{SHUTDOWN_TIMEOUT, TimeSlice};
 use crate::sockets::{READ_BUDGET, SocketSet, link_error};
 use crate::wakeup::Wakeup;
 
@@ -40,32 +41,34 @@ pub(crate) struct Workers {
     /// What [`Self::poll`] took from there.
     first: Option<FromWorker>,
     running: usize,
-    /// The number of batches of reports that the node has not handled yet, apart from those that wait for room.
-    backlog: Arc<AtomicUsize>,
 }
 
 impl Workers {
-    /// Starts the threads. `drain`: how long each may take for its last messages.
-    pub fn start(count: usize, limits: Limits, store: &Arc<dyn BulkRead>, drain: Duration) -> anyhow::Result<Self> {
+    /// Starts a thread for each worker. `started` is the beginning of the node's clock.
+    pub fn start(
+        workers: impl Iterator<Item = Worker>,
+        store: &Arc<dyn BulkRead>,
+        started: Instant,
+    ) -> anyhow::Result<Self> {
         let (report, reports) = unbounded_channel();
-        let (mut orders, backlog) = (Vec::new(), Arc::<AtomicUsize>::default());
-        for index in 0..count {
+        let mut orders = Vec::new();
+        for (index, worker) in workers.enumerate() {
             let (order, inbox) = unbounded_channel();
             orders.push(order);
-            let driver = ToDriver { worker: index, report: report.clone(), backlog: backlog.clone() };
+            let driver = ToDriver { worker: index, report: report.clone() };
             let store = store.clone();
             let body = move || {
                 allocator::cache_small_blocks();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.expect("an event loop, as the daemon has one already");
-                let thread = WorkerThread::new(Worker::new(limits), store, inbox, driver, drain);
+                let thread = WorkerThread::new(worker, store, inbox, driver, started);
                 let task = runtime.spawn(tokio::task::unconstrained(thread.run()));
                 runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
             };
             let name = format!("msgr-worker-{index}");
             std::thread::Builder::new().name(name).spawn(body).context("cannot start a thread for connections")?;
         }
-        Ok(Self { orders, reports, first: None, running: count, backlog })
+        Ok(Self { running: orders.len(), orders, reports, first: None })
     }
 
     pub fn serve(&self, worker: usize, link: LinkId, stream: io::Result<net::TcpStream>, lent: Box<Lent>) {
@@ -85,11 +88,6 @@ impl Workers {
 
     pub fn len(&self) -> usize {
         self.orders.len()
-    }
-
-    /// The node has handled a batch of reports.
-    pub fn handled(&self) {
-        self.backlog.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// How many batches of reports have arrived.
@@ -136,7 +134,6 @@ impl Workers {
 struct ToDriver {
     worker: usize,
     report: UnboundedSender<FromWorker>,
-    backlog: Arc<AtomicUsize>,
 }
 
 impl Drop for ToDriver {
@@ -151,7 +148,6 @@ struct WorkerThread {
     sockets: SocketSet,
     inbox: UnboundedReceiver<ToWorker>,
     driver: ToDriver,
-    drain: Duration,
     /// When to end, after the driver has.
     end_at: Option<Duration>,
     started: Instant,
@@ -166,7 +162,7 @@ impl WorkerThread {
         store: Arc<dyn BulkRead>,
         inbox: UnboundedReceiver<ToWorker>,
         driver: ToDriver,
-        drain: Duration,
+        started: Instant,
     ) -> Self {
         Self {
             worker,
@@ -174,9 +170,8 @@ impl WorkerThread {
             sockets: SocketSet::new(Arc::default()),
             inbox,
             driver,
-            drain,
             end_at: None,
-            started: Instant::now(),
+            started,
             wakeup: Wakeup::default(),
             ids: Vec::new(),
             links: Vec::new(),
@@ -204,6 +199,7 @@ impl WorkerThread {
             if self.sockets.woke(&mut self.worker, now, link) {
                 self.serve_socket(link);
                 self.report();
+                self.write_all(now);
             }
         }
         self.ids = ids;
@@ -222,22 +218,33 @@ impl WorkerThread {
 
     /// Passes on what has arrived, so that the node can begin with it.
     fn report(&mut self) {
-        if let Some(mut reports) = self.worker.take_reports() {
-            // The node reads the rest itself as soon as it has no other work, or this thread has answers to send.
-            let backlog = &self.driver.backlog;
-            reports.read_ahead(|coll, oid, off, len| {
-                let is_worth_it = backlog.load(Ordering::Relaxed) > 0 && self.inbox.is_empty();
-                is_worth_it.then(|| self.store.try_read(coll, oid, off, len))?
-            });
-            backlog.fetch_add(1, Ordering::Relaxed);
+        self.handle_arrived();
+        if let Some(reports) = self.worker.take_reports() {
             // Fails if the driver has ended.
             let _ = self.driver.report.send(FromWorker { worker: self.driver.worker, reports: Some(reports) });
         }
     }
 
+    /// Reads and handles messages from a socket, as far as flow control, its budget and its time slice allow.
     fn serve_socket(&mut self, link: LinkId) {
-        let mut budget = READ_BUDGET;
-        while self.sockets.advance(&mut self.worker, self.started.elapsed(), link, &mut budget) {}
+        let (mut budget, mut slice, mut now) = (READ_BUDGET, TimeSlice::default(), self.started.elapsed());
+        while self.sockets.advance(&mut self.worker, now, link, &mut budget) {
+            now = self.handle_arrived().unwrap_or(now);
+            if slice.is_over(now) {
+                return self.sockets.serve_again(link);
+            }
+        }
+    }
+
+    /// Returns the time of the last message, if there was any.
+    fn handle_arrived(&mut self) -> Option<Duration> {
+        let mut last = None;
+        while self.worker.has_arrived() {
+            let now = clock::now(self.started);
+            self.worker.handle_next(now, self.store.reader());
+            last = Some(now.mono);
+        }
+        last
     }
 
     fn write_all(&mut self, now: Duration) {
@@ -274,7 +281,7 @@ impl WorkerThread {
             {
                 match item {
                     Some(item) => self.take(item),
-                    None => self.end_at = Some(self.started.elapsed() + self.drain),
+                    None => self.end_at = Some(self.started.elapsed() + SHUTDOWN_TIMEOUT),
                 }
                 awake = true;
             }

@@ -5,10 +5,8 @@ use std::collections::VecDeque;
 use foldhash::HashMap;
 use messages::Message;
 use node::ConnId;
-use os::Transaction;
 
 use crate::LinkId;
-use crate::read_ahead::Changes;
 use crate::worker::{Order, Orders, Report, Reports, Room, data_len};
 
 /// What the shell knows of one worker.
@@ -45,19 +43,17 @@ pub(crate) struct Lending {
     /// How many reports need no room: commands, and the ends of sessions.
     urgent: usize,
     is_paused: bool,
-    changes: Changes,
 }
 
 #[derive(Debug)]
 struct Queued {
     report: Report,
     worker: usize,
-    submitted: u64,
 }
 
 impl Lending {
-    pub fn hire(&mut self, workers: usize) {
-        self.workers.resize_with(workers, Hired::default);
+    pub fn hire(&mut self) {
+        self.workers.push(Hired::default());
     }
 
     pub fn has_workers(&self) -> bool {
@@ -116,7 +112,7 @@ impl Lending {
 
     pub fn receive(&mut self, worker: usize, reports: Reports) {
         self.workers[worker].is_waiting = reports.is_waiting;
-        let Reports { reports, caught_up, submitted, .. } = reports;
+        let Reports { reports, caught_up, .. } = reports;
         for (conn, bytes) in caught_up {
             self.conns.entry(conn).and_modify(|session| session.unread -= bytes);
         }
@@ -127,7 +123,7 @@ impl Lending {
             if queue.is_empty() {
                 self.turns.push_back(conn);
             }
-            queue.push_back(Queued { report, worker, submitted });
+            queue.push_back(Queued { report, worker });
         }
     }
 
@@ -148,15 +144,13 @@ impl Lending {
             let conn = if must_wait { self.turns.remove(self.first_urgent()?) } else { self.turns.pop_front() }?;
             let queue = self.reports.get_mut(&conn)?;
             let skips_to_end = must_wait && queue.front()?.report.needs_room();
-            let Queued { mut report, worker, submitted } =
-                if skips_to_end { queue.pop_back() } else { queue.pop_front() }?;
+            let Queued { report, worker } = if skips_to_end { queue.pop_back() } else { queue.pop_front() }?;
             match queue.is_empty() {
                 true => _ = self.reports.remove(&conn),
                 false => self.turns.push_back(conn),
             }
-            if let Report::Message { cost, ahead, .. } = &mut report {
-                self.workers[worker].taken += *cost;
-                ahead.take_if(|ahead| !self.changes.allow(ahead, submitted));
+            if let Report::Message { cost, .. } = report {
+                self.workers[worker].taken += cost;
             }
             self.urgent -= usize::from(!report.needs_room());
             if self.conns.contains_key(&conn) {
@@ -178,13 +172,6 @@ impl Lending {
         })
     }
 
-    /// The node changes the store.
-    pub fn submitted(&mut self, txn: &Transaction) {
-        if self.has_workers() {
-            self.changes.note(txn);
-        }
-    }
-
     /// What a worker has to know since the last call, if there is anything. `room` is what the node accepts from all
     /// clients.
     pub fn take_orders(&mut self, worker: usize, room: u64) -> Option<Orders> {
@@ -195,7 +182,7 @@ impl Lending {
             return None;
         }
         worker.told = room;
-        Some(Orders { orders: std::mem::take(&mut worker.orders), room, submitted: self.changes.submitted() })
+        Some(Orders { orders: std::mem::take(&mut worker.orders), room })
     }
 }
 
@@ -210,10 +197,10 @@ mod tests {
     #[test]
     fn sessions_take_turns_and_each_stays_in_order() {
         let mut lending = Lending::default();
-        lending.hire(1);
+        lending.hire();
         for (conn, tids) in [(ConnId(1), 10..14), (ConnId(2), 20..22)] {
             let msg = |tid| Message::new(messages::MOSDOp::default()).with_tid(tid);
-            let reports = tids.map(|tid| Report::Message { conn, msg: msg(tid), cost: 1, ahead: None }).collect();
+            let reports = tids.map(|tid| Report::Message { conn, msg: msg(tid), cost: 1 }).collect();
             let worker = lending.lend(conn, LinkId(conn.0));
             lending.receive(worker, Reports { reports, ..Reports::default() });
         }
@@ -229,10 +216,9 @@ mod tests {
     #[test]
     fn the_end_of_a_session_does_not_wait_behind_a_message_without_room() {
         let mut lending = Lending::default();
-        lending.hire(2);
+        (0..2).for_each(|_| lending.hire());
         let [a, b] = [1, 2].map(ConnId);
-        let message =
-            |conn| Report::Message { conn, msg: Message::new(messages::MOSDOp::default()), cost: 9, ahead: None };
+        let message = |conn| Report::Message { conn, msg: Message::new(messages::MOSDOp::default()), cost: 9 };
         let lost = Report::Lost { conn: a, error: LinkError::Idle(900) };
         for (conn, reports) in [(b, vec![message(b)]), (a, vec![message(a), lost])] {
             let worker = lending.lend(conn, LinkId(conn.0));

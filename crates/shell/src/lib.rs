@@ -15,7 +15,8 @@
 //! take_dirty → transmit, wrote   write the queued bytes
 //! committed, prefetched, wake at next_deadline
 //! ```
-//! With workers ([`Worker`]), other threads serve the sockets of clients in the same way.
+//! With workers ([`Worker`]), other threads serve the sockets of clients in the same way, and call
+//! [`Worker::handle_next`] in place of `handle`.
 //!
 //! Invariants:
 //! - Effects are in the order of the node's outputs, and the driver performs all of them before the next input.
@@ -46,9 +47,9 @@ pub mod injected_bugs;
 mod keys;
 mod lending;
 mod parked;
+mod passed_ops;
 mod precompression;
 mod prefetch;
-mod read_ahead;
 mod worker;
 
 pub use address::Address;
@@ -61,11 +62,11 @@ pub use worker::{Lent, Orders, Reports, Worker};
 use address::{ADDRESSES, join, split};
 use awaiting_commit::{Committed, SendsAwaitingCommit};
 use flow::Flow;
+use injected_bugs::Bug;
 use keys::{Admitted, Keys, Request, Verified};
 use lending::Lending;
 use parked::Parked;
 use prefetch::{Prefetching, Requester};
-use read_ahead::{Ahead, WithAhead};
 use worker::Report;
 
 /// A socket, numbered by the shell and never reused.
@@ -115,8 +116,6 @@ pub struct Shell<N> {
     lending: Lending,
     prefetching: Prefetching,
     parked: Parked,
-    /// What a worker has read for the message that was returned last.
-    ahead: Option<Box<Ahead>>,
     reports_sends: bool,
     /// The node has ended. Nobody is admitted any more.
     is_exiting: bool,
@@ -147,7 +146,6 @@ impl<N: Node> Shell<N> {
             lending: Lending::default(),
             prefetching: Prefetching::default(),
             parked: Parked::default(),
-            ahead: None,
             reports_sends: false,
             is_exiting: false,
         };
@@ -186,9 +184,10 @@ impl<N: Node> Shell<N> {
 
     // ---- Workers
 
-    /// Passes clients' sessions that begin from now on to this many workers.
-    pub fn hire(&mut self, workers: usize) {
-        self.lending.hire(workers);
+    /// One more worker for clients' sessions, before the first input. Workers are numbered from 0.
+    pub fn hire(&mut self) -> Worker {
+        self.lending.hire();
+        Worker::new(self.flow.limits, self.node.new_shard())
     }
 
     /// Takes what a worker reports. [`Self::next_input`] returns the messages in it.
@@ -212,13 +211,14 @@ impl<N: Node> Shell<N> {
         self.lending.take_orders(worker, self.client_room())
     }
 
-    fn lend(&mut self, conn: ConnId) {
+    fn lend(&mut self, conn: ConnId, via: Endpoint, peer: &Peer) {
         let address = (conn.0 % ADDRESSES) as usize;
         let Some((link, connection)) = self.transports[address].messenger.detach(ConnKey(conn.0)) else { return };
         let link = join(address, link);
         self.flow.forget(link);
         let worker = self.lending.lend(conn, link);
-        self.effects.push_back(Effect::Lend { link, worker, lent: Box::new(Lent { conn, connection }) });
+        let client = (via == Endpoint::Public).then(|| peer.clone());
+        self.effects.push_back(Effect::Lend { link, worker, lent: Box::new(Lent { conn, connection, client }) });
     }
 
     /// Makes an input of the next thing that a worker has reported; `false` if there is none, or if it has to wait.
@@ -226,8 +226,7 @@ impl<N: Node> Shell<N> {
         let Self { lending, node, prefetching, .. } = self;
         let Some(report) = lending.next_report(|| prefetching.room(node.client_room()) > 0) else { return false };
         match report {
-            Report::Message { conn, msg, ahead, .. } => {
-                self.ahead = ahead;
+            Report::Message { conn, msg, .. } => {
                 let via = self.transports[(conn.0 % ADDRESSES) as usize].endpoint;
                 self.inbox.push_back(Input::Message { conn, via, msg });
             }
@@ -275,7 +274,6 @@ impl<N: Node> Shell<N> {
             if let Some(input) = self.pass_or_park(now, input) {
                 return Some(input);
             }
-            self.ahead = None;
         }
     }
 
@@ -294,8 +292,6 @@ impl<N: Node> Shell<N> {
             if let Some(input) = self.prefetching.admit(now, store.residency(), &accesses, &payloads, input) {
                 return Some(input);
             }
-            // It may be outdated when its message is released.
-            self.ahead = None;
         }
     }
 
@@ -331,16 +327,12 @@ impl<N: Node> Shell<N> {
     /// Lets the node handle an input, and performs its outputs. `observe` is called with them first.
     pub fn handle(&mut self, now: Now, store: &dyn ObjectRead, input: Input, observe: impl FnOnce(&[Output])) {
         let mut outputs = std::mem::take(&mut self.outputs);
-        match self.ahead.take() {
-            Some(ahead) => self.node.handle(now, &WithAhead { store, ahead: &ahead }, input, &mut outputs),
-            None => self.node.handle(now, store, input, &mut outputs),
-        }
+        self.node.handle(now, store, input, &mut outputs);
         observe(&outputs);
         // A message may precede the transaction that it has to wait for.
         for output in &outputs {
-            if let Output::Submit { token, txn } = output {
+            if let Output::Submit { token, .. } = output {
                 self.awaiting_commit.submitted(*token);
-                self.lending.submitted(txn);
             }
         }
         for output in outputs.drain(..) {
@@ -515,10 +507,11 @@ impl<N: Node> Shell<N> {
                 if let Some(link) = self.own_link(conn).filter(|link| self.serves_client(*link)) {
                     self.flow.exempt(link);
                 }
+                let peer = Peer { name, addrs, features, global_id, entity, caps };
                 if incoming && self.lending.has_workers() {
-                    self.lend(conn);
+                    self.lend(conn, via, &peer);
                 }
-                Input::Connected { conn, via, peer: Peer { name, addrs, features, global_id, entity, caps }, incoming }
+                Input::Connected { conn, via, peer, incoming }
             }
             Event::Reset { conn } => return self.reset(ConnId(conn.0)),
             Event::Adopted { conn, by } => {
@@ -764,7 +757,7 @@ impl<N: Node> Sockets for Shell<N> {
             if !self.flow.may_read(now, link, frame as u64, unsent as u64, room) {
                 return Step::Wait;
             }
-        } else if injected_bugs::everybody_waits() && !self.flow.has_read_enough(now, link, unsent as u64) {
+        } else if injected_bugs::has(Bug::EverybodyWaits) && !self.flow.has_read_enough(now, link, unsent as u64) {
             return Step::Wait;
         }
         let progress = messenger.step(now, key);
@@ -788,7 +781,7 @@ impl<N: Node> Sockets for Shell<N> {
     fn wrote(&mut self, now: Duration, link: LinkId) {
         let (address, key) = split(link);
         let messenger = &mut self.transports[address].messenger;
-        if injected_bugs::everybody_waits() || messenger.serves_client(key) {
+        if injected_bugs::has(Bug::EverybodyWaits) || messenger.serves_client(key) {
             let unsent = messenger.transmit(key).map_or(0, |tx| tx.len());
             self.flow.wrote(now, link, unsent as u64);
         }

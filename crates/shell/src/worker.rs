@@ -3,28 +3,29 @@
 //!
 //! The shell accepts and authenticates everybody. When a client's session has begun, a shell that has workers passes its
 //! connection to one of them ([`Effect::Lend`](crate::Effect::Lend)). The worker decodes and encodes, and decides which of
-//! its clients are read. Worker and shell exchange batches: [`Reports`] and [`Orders`]. Between the two, the driver may read
-//! what clients ask for ([`Reports::read_ahead`]).
+//! its clients are read. What its [`Shard`] can answer stays on this thread. For the rest, worker and shell exchange batches:
+//! [`Reports`] and [`Orders`].
 //!
 //! Invariants:
 //! - A session is served by one worker, and each direction is one queue. So messages stay in order, and a connection is
 //!   closed after what was sent before.
+//! - The shard answers no request before an earlier one of its session for the same object ([`crate::passed_ops`]).
 //! - A worker never has more unhandled messages with the shell than its part of [`node::Node::client_room`] allows,
 //!   except for a single one that is larger, and those of [exempt](crate::flow) clients.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use foldhash::HashMap;
 use messages::{Body, DecodeError, Message};
 use msgr::{Detached, LinkError, TxQueue};
-use node::ConnId;
-use os::Coll;
-use types::GHObject;
+use node::{ConnId, Now, Peer, Served, Shard};
+use os::ObjectRead;
 
 use crate::flow::{Flow, MESSAGE_MIN, is_command};
-use crate::read_ahead::Ahead;
+use crate::injected_bugs::{self, Bug};
+use crate::passed_ops::PassedOps;
 use crate::{Limits, LinkId, Sockets, Step};
 
 /// A client with this many unanswered commands is no longer [exempt](crate::flow).
@@ -58,8 +59,6 @@ impl Unanswered {
 pub struct Orders {
     pub(crate) orders: Vec<Order>,
     pub(crate) room: Room,
-    /// How many transactions the store shows.
-    pub(crate) submitted: u64,
 }
 
 #[derive(Debug)]
@@ -77,19 +76,6 @@ pub struct Reports {
     pub(crate) caught_up: Vec<(ConnId, u64)>,
     /// Clients wait for room, so the worker has to know when there is more.
     pub(crate) is_waiting: bool,
-    /// See [`Orders`].
-    pub(crate) submitted: u64,
-}
-
-impl Reports {
-    /// Reads data that the node will need, as far as `read` returns it at once.
-    pub fn read_ahead(&mut self, mut read: impl FnMut(Coll, &GHObject, u64, u64) -> Option<Bytes>) {
-        for report in &mut self.reports {
-            if let Report::Message { msg, ahead, .. } = report {
-                *ahead = Ahead::of(msg, &mut read).map(Box::new);
-            }
-        }
-    }
 }
 
 #[derive(Debug)]
@@ -99,7 +85,6 @@ pub(crate) enum Report {
         msg: Message,
         /// What it takes of the worker's room.
         cost: u64,
-        ahead: Option<Box<Ahead>>,
     },
     Lost {
         conn: ConnId,
@@ -135,28 +120,33 @@ pub(crate) struct Room {
 pub struct Lent {
     pub(crate) conn: ConnId,
     pub(crate) connection: Detached,
+    /// The client, if it may send operations to this address.
+    pub(crate) client: Option<Peer>,
 }
 
 #[derive(Debug)]
-struct Served {
+struct Link {
     conn: ConnId,
     connection: Detached,
     dirty: bool,
     /// For [`Reports::caught_up`].
     replied: u64,
     unanswered: Unanswered,
+    passed: PassedOps,
     active_at: Duration,
 }
 
 /// See the file's documentation.
 #[derive(Debug)]
 pub struct Worker {
-    links: HashMap<LinkId, Served>,
+    links: HashMap<LinkId, Link>,
+    shard: Option<Box<dyn Shard>>,
     flow: Flow,
     room: Room,
-    /// The cost of all messages that were passed to the shell since the beginning.
+    /// The cost of all messages that were passed to the shell since the beginning, or may be.
     handed: u64,
-    submitted: u64,
+    /// What [`Self::handle_next`] has yet to look at.
+    arrived: VecDeque<(LinkId, Report)>,
     reports: Vec<Report>,
     caught_up: Vec<(ConnId, u64)>,
     said_waiting: bool,
@@ -167,14 +157,15 @@ pub struct Worker {
 }
 
 impl Worker {
-    pub fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits, shard: Option<Box<dyn Shard>>) -> Self {
         Self {
             links: HashMap::default(),
+            shard,
             flow: Flow::new(limits),
             // Enough to begin with. The shell says how much there really is with its first orders.
             room: Room { bytes: MESSAGE_MIN, taken: 0 },
             handed: 0,
-            submitted: 0,
+            arrived: VecDeque::new(),
             reports: Vec::new(),
             caught_up: Vec::new(),
             said_waiting: false,
@@ -186,13 +177,14 @@ impl Worker {
 
     /// Serves a socket from now on. Bytes of the client may already be there: call [`Sockets::advance`] for it.
     pub fn serve(&mut self, now: Duration, link: LinkId, lent: Lent) {
-        let Lent { conn, connection } = lent;
+        let Lent { conn, connection, client } = lent;
+        if let (Some(shard), Some(client)) = (&mut self.shard, client) {
+            shard.connected(conn, client);
+        }
         let idle_at = now + connection.idle();
         self.idle_check = Some(self.idle_check.map_or(idle_at, |at| at.min(idle_at)));
-        self.links.insert(
-            link,
-            Served { conn, connection, dirty: true, replied: 0, unanswered: Unanswered::default(), active_at: now },
-        );
+        let (unanswered, passed) = Default::default();
+        self.links.insert(link, Link { conn, connection, dirty: true, replied: 0, unanswered, passed, active_at: now });
         self.flow.exempt(link);
         // The end of the handshake is still to be written.
         self.dirty.push(link);
@@ -203,18 +195,66 @@ impl Worker {
         self.room.bytes.saturating_sub(self.handed - self.room.taken)
     }
 
+    /// Whether there is something for [`Self::handle_next`].
+    pub fn has_arrived(&self) -> bool {
+        !self.arrived.is_empty()
+    }
+
+    /// Lets the shard answer the next message that has arrived, or else reports it. Returns whether it was answered. `now`
+    /// must have been read after [`Sockets::advance`] returned: leases are checked with it.
+    pub fn handle_next(&mut self, now: Now, store: &dyn ObjectRead) -> bool {
+        let report = match self.arrived.pop_front() {
+            Some((link, Report::Message { conn, msg, cost })) => match self.offer(now, store, link, msg) {
+                Served::Reply(reply) => {
+                    self.handed -= cost;
+                    self.send(link, &reply);
+                    return true;
+                }
+                Served::Declined(msg) => {
+                    if let (Some(served), Body::MOSDOp(op)) = (self.links.get_mut(&link), &msg.body) {
+                        served.passed.add(msg.tid, op);
+                    }
+                    Report::Message { conn, msg, cost }
+                }
+            },
+            Some((_, end)) => end,
+            None => return false,
+        };
+        self.reports.push(report);
+        false
+    }
+
+    fn offer(&mut self, now: Now, store: &dyn ObjectRead, link: LinkId, msg: Message) -> Served {
+        let (Some(shard), Some(served), Body::MOSDOp(op)) = (&mut self.shard, self.links.get_mut(&link), &msg.body)
+        else {
+            return Served::Declined(msg);
+        };
+        // Without memory for a reply, the shell parks the request.
+        let has_memory = self.room.bytes > 0 && served.connection.transmit().len() as u64 <= self.flow.unsent_max();
+        let is_next = !served.passed.may_be_before(op) || injected_bugs::has(Bug::OvertakingRead);
+        if has_memory && is_next { shard.serve(now, store, served.conn, msg) } else { Served::Declined(msg) }
+    }
+
+    fn send(&mut self, link: LinkId, msg: &Message) -> Option<&mut Link> {
+        self.mark_dirty(link);
+        // The client may have disconnected.
+        let served = self.links.get_mut(&link)?;
+        served.connection.send(&msg.encode(served.connection.features()));
+        served.unanswered.replied();
+        Some(served)
+    }
+
     /// Does what the shell wants.
     pub fn obey(&mut self, orders: Orders) {
-        (self.room, self.submitted) = (orders.room, orders.submitted);
+        self.room = orders.room;
         for order in orders.orders {
             match order {
                 Order::Send { link, msg } => {
-                    // The client may have disconnected.
-                    let Some(served) = self.links.get_mut(&link) else { continue };
-                    served.connection.send(&msg.encode(served.connection.features()));
+                    let Some(served) = self.send(link, &msg) else { continue };
                     served.replied += data_len(&msg);
-                    served.unanswered.replied();
-                    self.mark_dirty(link);
+                    if let Body::MOSDOpReply(reply) = &msg.body {
+                        served.passed.replied(msg.tid, reply);
+                    }
                 }
                 Order::SetReading { link, is_read } => {
                     if self.links.contains_key(&link) {
@@ -234,7 +274,7 @@ impl Worker {
         }
         self.said_waiting = is_waiting;
         let (reports, caught_up) = (std::mem::take(&mut self.reports), std::mem::take(&mut self.caught_up));
-        Some(Reports { reports, caught_up, is_waiting, submitted: self.submitted })
+        Some(Reports { reports, caught_up, is_waiting })
     }
 
     /// Write as much of this as the socket accepts, and close it.
@@ -272,7 +312,7 @@ impl Worker {
         if self.idle_check.is_none_or(|at| at > now) {
             return;
         }
-        let idle_at = |served: &Served| served.active_at + served.connection.idle();
+        let idle_at = |served: &Link| served.active_at + served.connection.idle();
         let mut expired: Vec<LinkId> =
             self.links.iter().filter(|(_, served)| idle_at(served) <= now).map(|(link, _)| *link).collect();
         expired.sort_unstable();
@@ -291,9 +331,17 @@ impl Worker {
         }
     }
 
+    fn forget(&mut self, link: LinkId) -> Option<Link> {
+        let served = self.links.remove(&link)?;
+        self.flow.forget(link);
+        if let Some(shard) = &mut self.shard {
+            shard.reset(served.conn);
+        }
+        Some(served)
+    }
+
     fn hang_up(&mut self, link: LinkId) {
-        if let Some(mut served) = self.links.remove(&link) {
-            self.flow.forget(link);
+        if let Some(mut served) = self.forget(link) {
             self.hangups.push_back((link, std::mem::take(served.connection.transmit())));
         }
     }
@@ -301,7 +349,7 @@ impl Worker {
     /// Closes a connection because of an error.
     fn drop_link(&mut self, link: LinkId, error: LinkError) {
         if let Some(served) = self.links.get(&link) {
-            self.reports.push(Report::Lost { conn: served.conn, error });
+            self.arrived.push_back((link, Report::Lost { conn: served.conn, error }));
             self.hang_up(link);
         }
     }
@@ -322,7 +370,7 @@ pub(crate) fn data_len(msg: &Message) -> u64 {
 impl Sockets for Worker {
     fn advance(&mut self, now: Duration, link: LinkId) -> Step {
         let room = self.room();
-        let Some(Served { conn, connection, active_at, unanswered, .. }) = self.links.get_mut(&link) else {
+        let Some(Link { conn, connection, active_at, unanswered, .. }) = self.links.get_mut(&link) else {
             return Step::Gone;
         };
         let unsent = connection.transmit().len();
@@ -341,15 +389,15 @@ impl Sockets for Worker {
                         let cost = cost_of(&msg, len);
                         self.handed += cost;
                         unanswered.add(&msg);
-                        let report = Report::Message { conn, msg, cost, ahead: None };
+                        let report = Report::Message { conn, msg, cost };
                         if report.needs_room() || unanswered.are_too_many() {
                             self.flow.end_exemption(link);
                         }
-                        self.reports.push(report);
+                        self.arrived.push_back((link, report));
                         self.flow.took_message(link);
                     }
                     Err(source) => {
-                        self.reports.push(Report::Undecodable { conn, kind, source });
+                        self.arrived.push_back((link, Report::Undecodable { conn, kind, source }));
                         self.hang_up(link);
                     }
                 }
@@ -386,15 +434,15 @@ impl Sockets for Worker {
     }
 
     fn link_lost(&mut self, _now: Duration, link: LinkId, error: LinkError) {
-        if let Some(served) = self.links.remove(&link) {
-            self.flow.forget(link);
-            self.reports.push(Report::Lost { conn: served.conn, error });
+        if let Some(served) = self.forget(link) {
+            self.arrived.push_back((link, Report::Lost { conn: served.conn, error }));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use types::osd_op::{OsdOp, op};
 
     use super::*;

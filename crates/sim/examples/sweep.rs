@@ -71,20 +71,21 @@ impl Args {
 #[derive(Clone, Copy)]
 enum Bug {
     OfPgs(pg::injected_bugs::Bug),
-    EverybodyWaits,
+    OfShells(shell::injected_bugs::Bug),
 }
 
 impl Bug {
     fn named(name: &str) -> Option<Self> {
         let of_pgs = || pg::injected_bugs::Bug::ALL.iter().find(|(n, _)| *n == name).map(|(_, bug)| Self::OfPgs(*bug));
-        if name == "everybody-waits" { Some(Self::EverybodyWaits) } else { of_pgs() }
+        let of_shells = shell::injected_bugs::Bug::ALL.iter().find(|(n, _)| *n == name);
+        of_shells.map(|(_, bug)| Self::OfShells(*bug)).or_else(of_pgs)
     }
 
     /// All daemons of this thread have it from now on.
     fn inject(self) {
         match self {
             Self::OfPgs(bug) => pg::injected_bugs::inject(Some(bug)),
-            Self::EverybodyWaits => shell::injected_bugs::let_everybody_wait(true),
+            Self::OfShells(bug) => shell::injected_bugs::inject(Some(bug)),
         }
     }
 }

@@ -198,7 +198,7 @@ impl Scenario<'_> {
     }
 
     fn repair(&mut self) {
-        for id in Vec::from_iter(led(self.c).map(pg::Pg::id)) {
+        for id in Vec::from_iter(led(self.c).map(|pg| pg.id())) {
             self.c.order_manager(&json!({"prefix": "pg repair", "pgid": id.to_string()}));
         }
     }

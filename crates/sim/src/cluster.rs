@@ -359,7 +359,7 @@ impl Cluster {
     }
 
     /// Waits for the reply to a request.
-    pub(crate) fn reply(&mut self, number: u64) -> Option<Reply> {
+    pub fn reply(&mut self, number: u64) -> Option<Reply> {
         self.wait_reply(number, PATIENCE);
         self.mailbox.borrow_mut().replies.remove(&number)
     }

@@ -60,13 +60,15 @@ const PORTS: [(Endpoint, u16); 5] = [
 #[derive(Debug)]
 pub(crate) struct Helper {
     pub worker: Worker,
+    /// An event will let it handle what has arrived.
+    pub is_due: bool,
     pub orders: VecDeque<Orders>,
     pub reports: VecDeque<Reports>,
 }
 
 impl Helper {
-    fn new(limits: Limits) -> Self {
-        Self { worker: Worker::new(limits), orders: VecDeque::new(), reports: VecDeque::new() }
+    fn new(worker: Worker) -> Self {
+        Self { worker, is_due: false, orders: VecDeque::new(), reports: VecDeque::new() }
     }
 }
 
@@ -159,8 +161,7 @@ impl Host {
         let mut shell = Shell::new((self.maker)(&listening, incarnation), addresses, identity, limits);
         shell.watch_sends(watch_sends);
         if self.entity.0 == ENTITY_TYPE_OSD {
-            shell.hire(workers);
-            self.workers = (0..workers).map(|_| Helper::new(limits)).collect();
+            self.workers = (0..workers).map(|_| Helper::new(shell.hire())).collect();
         }
         self.shell = Some(shell);
     }

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use pg::Pg;
 use serde_json::{Value, json};
 use types::{PgId, pg_state};
 
@@ -158,7 +157,8 @@ fn wait_for_calm(c: &mut Cluster) {
         stopped.iter().for_each(|n| c.order(&json!({"prefix": "osd down", "ids": [n.to_string()]})));
         c.run(3);
         let led = c.world.osds().flat_map(|(_, osd)| osd.pgs()).filter(|pg| pg.is_primary());
-        let busy: Vec<_> = led.filter(|pg| pg.state() & BUSY != 0 && pg.state() & FULL == 0).map(Pg::id).collect();
+        let busy: Vec<_> =
+            led.filter(|pg| pg.state() & BUSY != 0 && pg.state() & FULL == 0).map(|pg| pg.id()).collect();
         if busy.is_empty() {
             return;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use os::{Coll, ObjectRead};
-use pg::Pg;
+use osd::PgRef;
 use rados::{ObjectOp, Reply, Request};
 use serde_json::json;
 use sorted::SortedSet;
@@ -100,7 +100,7 @@ impl SickDisk {
 
     /// Whether a primary lacks an object of which no disk has a readable copy.
     fn has_lost_last_copy(c: &Cluster) -> bool {
-        unfound(c).any(|(soid, need)| !c.osds.iter().any(|h| has(c.world.disk(*h).reader(), soid, need)))
+        unfound(c).any(|(soid, need)| !c.osds.iter().any(|h| has(c.world.disk(*h).reader(), &soid, need)))
     }
 
     /// Repairs PGs until all their objects are readable. False if that is impossible.
@@ -111,7 +111,7 @@ impl SickDisk {
             let damaged = unreadable(c.world.disk(self.host).reader());
             let mut pgs: SortedSet<SpgId> = damaged.iter().map(|(id, _)| *id).collect();
             // Clients may have overwritten what a scrub found.
-            pgs.extend(led(c).filter(|pg| pg.state() & pg_state::INCONSISTENT != 0).map(Pg::id));
+            pgs.extend(led(c).filter(|pg| pg.state() & pg_state::INCONSISTENT != 0).map(|pg| pg.id()));
             if pgs.is_empty() {
                 return true;
             }
@@ -138,13 +138,14 @@ fn old_data(n: u8) -> Bytes {
 }
 
 /// The PGs that take writes, on their primaries.
-pub(crate) fn led(c: &Cluster) -> impl Iterator<Item = &Pg> {
+pub(crate) fn led(c: &Cluster) -> impl Iterator<Item = PgRef<'_>> {
     c.world.osds().flat_map(|(_, osd)| osd.pgs()).filter(|pg| pg.may_write())
 }
 
 /// The unfound objects and their versions, also in PGs that have too few members to take writes.
-fn unfound(c: &Cluster) -> impl Iterator<Item = (&HObject, EVersion)> {
-    c.world.osds().flat_map(|(_, osd)| osd.pgs()).flat_map(Pg::unfound)
+fn unfound(c: &Cluster) -> impl Iterator<Item = (HObject, EVersion)> {
+    let of = |pg: PgRef| pg.unfound().map(|(soid, version)| (soid.clone(), version)).collect::<Vec<_>>();
+    c.world.osds().flat_map(|(_, osd)| osd.pgs()).flat_map(of)
 }
 
 /// Whether a store has a readable copy of this version of an object.

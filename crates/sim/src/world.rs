@@ -100,6 +100,12 @@ pub(crate) enum Event {
         incarnation: u32,
         worker: usize,
     },
+    /// A worker handles the messages that it has read.
+    WorkerRuns {
+        host: HostId,
+        incarnation: u32,
+        worker: usize,
+    },
     /// The SYN of a new connection arrives.
     Dial {
         pipe: PipeId,
@@ -144,6 +150,8 @@ pub struct World {
     limits: Limits,
     /// The number of workers that serve the clients of each OSD.
     pub workers: usize,
+    /// How many requests their shards have answered.
+    pub answered_by_shards: u64,
     /// Out of 100 accesses of an OSD to its store, how many wait for a prefetch.
     pub cold_percent: u64,
     queue: BinaryHeap<Reverse<(Duration, u64)>>,
@@ -176,6 +184,7 @@ impl World {
             net: Net::new(buffer),
             limits,
             workers: [0, 1, 0, 2][(seed % 4) as usize],
+            answered_by_shards: 0,
             cold_percent: [0, 0, 0, 5, 50][(seed % 5) as usize],
             queue: BinaryHeap::new(),
             events: BTreeMap::new(),
@@ -395,6 +404,7 @@ impl World {
             | Event::ReadDone { host, .. }
             | Event::Prefetched { host, .. }
             | Event::HandOver { host, .. }
+            | Event::WorkerRuns { host, .. }
             | Event::Feed { host, .. } => Some(*host),
             Event::Dial { to, .. } => host::listener(self.hosts.len(), *to).map(|(host, _)| host),
             Event::Dialled { pipe, .. } => Some(self.net.pipes[*pipe].ends[0].host),
@@ -421,6 +431,7 @@ impl World {
             Event::ReadDone { host, incarnation, read } => self.read_done(host, incarnation, *read),
             Event::Prefetched { host, incarnation, id } => self.prefetched(host, incarnation, id),
             Event::HandOver { host, incarnation, worker } => self.handed_over(host, incarnation, worker),
+            Event::WorkerRuns { host, incarnation, worker } => self.worker_runs(host, incarnation, worker),
             Event::Feed { host, incarnation, input } => self.step(host, incarnation, *input),
             Event::Dial { pipe, to } => self.dial_arrives(pipe, to),
             Event::Dialled { pipe, ok } => self.dialled(pipe, ok),

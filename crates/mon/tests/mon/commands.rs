@@ -132,9 +132,9 @@ fn a_setting_without_effect_is_stored_with_a_message() {
     for (who, name, value, says) in [
         (
             "osd",
-            "osd_op_num_shards",
+            "osd_op_num_shards_ssd",
             "2",
-            "osd_op_num_shards has no effect. PGs are not on shards; ms_async_op_threads gives an OSD more threads.",
+            "osd_op_num_shards_ssd has no effect. An OSD has further threads only if osd_op_num_shards is set.",
         ),
         ("osd", "osd_op_queue", "wpq", "osd_op_queue has no effect. No daemon of this cluster reads it."),
         ("osd", "osd_max_backfills", "2", ""),

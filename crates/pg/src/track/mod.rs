@@ -132,6 +132,16 @@ impl Tracker {
         std::mem::take(&mut self.answered)
     }
 
+    /// Moves the counts and the history of a shard's tracker here.
+    pub fn take_from(&mut self, now: Now, shard: &mut Self) {
+        self.counts.take_reads_from(&mut shard.counts);
+        self.groups.take_from(&mut shard.groups);
+        shard.slow.clear();
+        for op in shard.history.drain(..) {
+            self.add_to_history(now, op);
+        }
+    }
+
     /// An op has finished. `describe` is called only if the op enters the history.
     pub fn finish(&mut self, now: Now, mut trace: Box<Trace>, describe: impl FnOnce() -> (String, Option<ClientInfo>)) {
         let took = now.mono.saturating_sub(trace.initiated());

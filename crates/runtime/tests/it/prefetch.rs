@@ -38,6 +38,10 @@ impl ReadThrough for ColdDisk {
 }
 
 impl BulkRead for ColdDisk {
+    fn reader(&self) -> &dyn ObjectRead {
+        self
+    }
+
     fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<Bytes>, ReadError> {
         unreachable!()
     }

@@ -46,7 +46,7 @@ impl Invariant for DurableAcks {
             // A member that is ahead of the primary may have split the PG, so that the write belongs to one of the
             // children.
             let pg_num = |pg: &pg::Pg| pg.map().pool(id.pgid.pool).map_or(0, |pool| pool.pg_num);
-            let is_split = pg_num(copy) > pg_num(pg);
+            let is_split = pg_num(&copy) > pg_num(&pg);
             let of_pool = osd.pgs().map(|copy| copy.id()).filter(|i| is_split && i.pgid.pool == id.pgid.pool);
             let found = std::iter::once(id).chain(of_pool).any(|id| logged(store, id, version));
             if found {

@@ -28,7 +28,7 @@ impl Invariant for Replicas {
                     continue;
                 }
                 let members = world.osds().filter(|(h, o)| *h != host && pg.acting().contains(&o.whoami()));
-                let copies: Vec<(HostId, &pg::Pg)> =
+                let copies: Vec<(HostId, osd::PgRef)> =
                     members.filter_map(|(h, o)| Some((h, o.pgs().find(|copy| copy.id() == id)?))).collect();
                 let same = copies.iter().all(|(_, copy)| {
                     copy.info().last_update == key.1 && copy.same_interval_since() == key.0 && copy.num_missing() == 0

@@ -124,18 +124,38 @@ impl World {
             }
             let h = &mut self.hosts[host];
             let incarnation = h.incarnation;
-            let Helper { worker, orders, reports } = &mut h.workers[index];
+            let Helper { worker, is_due, orders, reports } = &mut h.workers[index];
             let before = orders.len() + reports.len();
             orders.extend(h.shell.as_mut().and_then(|shell| shell.take_orders(index)));
-            if let Some(mut new) = worker.take_reports() {
-                let store = h.disk.reader();
-                new.read_ahead(|coll, oid, off, len| store.try_read(coll, oid, off, len)?.ok()?);
-                reports.push_back(new);
+            reports.extend(worker.take_reports());
+            let new = orders.len() + reports.len() - before;
+            if worker.has_arrived() && !std::mem::replace(is_due, true) {
+                let delay = self.between_us(self.fault_rates.delay_us);
+                self.schedule(delay, Event::WorkerRuns { host, incarnation, worker: index });
             }
-            for _ in before..orders.len() + reports.len() {
+            for _ in 0..new {
                 let delay = self.between_us(self.fault_rates.delay_us);
                 self.schedule(delay, Event::HandOver { host, incarnation, worker: index });
             }
+        }
+    }
+
+    pub(super) fn worker_runs(&mut self, host: HostId, incarnation: u32, index: usize) {
+        if self.is_running(host, incarnation) {
+            self.hosts[host].workers[index].is_due = false;
+            self.handle_arrived(host, index);
+            self.settle(host);
+        }
+    }
+
+    /// A worker handles what its clients have sent.
+    fn handle_arrived(&mut self, host: HostId, index: usize) {
+        while self.hosts[host].workers[index].worker.has_arrived() {
+            let misses = self.misses();
+            let h = &mut self.hosts[host];
+            let now = h.now(self.now);
+            let worker = &mut h.workers[index].worker;
+            self.answered_by_shards += u64::from(misses.with_store(h.disk.reader(), |s| worker.handle_next(now, s)));
         }
     }
 
@@ -145,7 +165,7 @@ impl World {
             return;
         }
         let Host { shell, workers, .. } = &mut self.hosts[host];
-        let Helper { worker, orders, reports } = &mut workers[index];
+        let Helper { worker, orders, reports, .. } = &mut workers[index];
         if reports.is_empty() || !orders.is_empty() && self.rng.percent(50) {
             orders.pop_front().into_iter().for_each(|orders| worker.obey(orders));
         } else if let (Some(reports), Some(shell)) = (reports.pop_front(), shell) {
@@ -179,6 +199,10 @@ impl World {
         }
         if let (Some(meter), Some(begun)) = (&mut self.meter, begun) {
             meter.end(host, begun);
+        }
+        // The most dangerous moment for a shard: the PGs are ahead of the store.
+        for index in 0..self.hosts[host].workers.len() {
+            self.handle_arrived(host, index);
         }
     }
 

@@ -54,7 +54,7 @@ fn wait_repaired(c: &mut Cluster) {
     let errors = pg_state::INCONSISTENT | pg_state::REPAIR;
     let repaired = |c: &Cluster| {
         let led = c.osds.iter().filter_map(|h| c.world.osd(*h)).flat_map(|o| o.pgs()).filter(|pg| pg.is_primary());
-        led.map(pg::Pg::state).all(|s| s & errors == 0)
+        led.map(|pg| pg.state()).all(|s| s & errors == 0)
     };
     while !repaired(c) {
         c.run(1);

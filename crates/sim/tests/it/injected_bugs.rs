@@ -47,12 +47,12 @@ fn a_command_that_is_done_twice_is_found() {
 
 #[test]
 fn daemons_that_wait_for_each_other_to_read_are_found() {
-    shell::injected_bugs::let_everybody_wait(true);
+    shell::injected_bugs::inject(Some(shell::injected_bugs::Bug::EverybodyWaits));
     let found = (67..180).find_map(|seed| {
         let panic = catch_unwind(|| sim::scenario::run(seed)).err()?;
         Some(panic.downcast_ref::<String>().cloned().unwrap_or_default())
     });
-    shell::injected_bugs::let_everybody_wait(false);
+    shell::injected_bugs::inject(None);
     let found = found.expect("it is found");
     assert!(found.contains("no writes after everything was healed"), "{found}");
 }

@@ -22,6 +22,7 @@ mod resends;
 mod scale;
 mod scenarios;
 mod seeds;
+mod shards;
 mod sharing;
 mod snapshots;
 mod takeovers;
