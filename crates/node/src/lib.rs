@@ -31,7 +31,7 @@ use types::{EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
 
 mod shard;
 mod timers;
-pub use shard::{Served, Shard};
+pub use shard::{Served, Shard, Wanted};
 pub use timers::Timers;
 
 /// The time of an input.

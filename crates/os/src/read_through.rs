@@ -14,7 +14,12 @@ pub trait ReadThrough {
     /// The store that reads.
     fn below(&self) -> &dyn ObjectRead;
 
-    /// What counts as in memory.
+    /// Whether [`ObjectRead::try_read`] may find data.
+    fn has_data_in_memory(&self) -> bool {
+        true
+    }
+
+    /// What metadata counts as in memory.
     fn in_memory(&self) -> &dyn Residency {
         self.below().residency()
     }
@@ -48,7 +53,7 @@ impl ReadThrough for ColdStore<'_> {
 
 impl<T: ReadThrough> ObjectRead for T {
     fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {
-        self.below().try_read(coll, oid, off, len)
+        self.has_data_in_memory().then(|| self.below().try_read(coll, oid, off, len))?
     }
 
     fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {

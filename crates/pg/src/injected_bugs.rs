@@ -42,10 +42,12 @@ pub enum Bug {
     UnfencedRead,
     /// A shard reads an object whose last write has not committed.
     UnlockedShardRead,
+    /// A shard returns data that a write has replaced while it was read.
+    OutdatedShardRead,
 }
 
 impl Bug {
-    pub const ALL: [(&str, Self); 19] = [
+    pub const ALL: [(&str, Self); 20] = [
         ("ack-before-commit", Self::AckBeforeCommit),
         ("skipped-up-thru", Self::SkippedUpThru),
         ("dropped-dup", Self::DroppedDup),
@@ -65,6 +67,7 @@ impl Bug {
         ("ignored-digests", Self::IgnoredDigests),
         ("unfenced-read", Self::UnfencedRead),
         ("unlocked-shard-read", Self::UnlockedShardRead),
+        ("outdated-shard-read", Self::OutdatedShardRead),
     ];
 }
 

@@ -21,6 +21,13 @@ const FIRST_LISTING: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct RecentReplies(AtomicU64);
 
+impl Session {
+    /// Takes over what a shard's copy of this session has learnt of its replies, if they are larger.
+    pub fn learn_from(&self, shard: &Self) {
+        self.recent_replies.0.fetch_max(shard.recent_replies.0.load(Relaxed), Relaxed);
+    }
+}
+
 impl PgCopy {
     /// The memory that an op will probably need.
     pub(crate) fn likely_memory(&self, store: &dyn ObjectRead, session: &Session, msg: &MOSDOp, access: Access) -> u64 {

@@ -1,13 +1,17 @@
 //! Reads on an OSD's other threads ([`node::Shard`]).
 //!
-//! Such a read is answered in one call or not at all. It never queues, takes no lock on its object and has no outputs, so it
-//! changes only caches and statistics. Whatever could make it wait is left to [`client`](crate::client), which gets the
-//! request as if nothing had happened.
+//! The PG keeps nothing of such a read. It never queues, takes no lock on its object and has no outputs, so it changes only
+//! caches and statistics. Whatever could make it wait is left to [`client`](crate::client), which gets the request as if
+//! nothing had happened.
+//!
+//! If its data is not in memory, it is checked and carried out once more when that has been read. The data counts only if the
+//! log shows no write to the object meanwhile.
 
 use std::sync::Arc;
 
-use messages::{Body, MOSDOp, MOSDOpReply, Message};
-use node::{ConnId, Now, Served};
+use bytes::Bytes;
+use messages::{Body, MOSDOp, Message};
+use node::{ConnId, Now, Served, Wanted};
 use os::ObjectRead;
 
 use crate::client::ClientOp;
@@ -16,7 +20,7 @@ use crate::env::{OpSurroundings, PgConfig};
 use crate::injected_bugs::{self, Bug};
 use crate::lease::Readable;
 use crate::object::Lock;
-use crate::ops::{self, Access, Executed};
+use crate::ops::{self, Access, Blocked, Executed, ReadRange};
 use crate::pg::{Pg, Role};
 use crate::primary::Primary;
 use crate::session::Session;
@@ -37,28 +41,46 @@ impl Pg {
         Access::of(msg).ok().filter(|access| access.lock() == Lock::Read && !access.pg_op && !access.watches)
     }
 
-    /// Answers a read if that is possible at once. `access` is from [`Self::access_on_shard`].
+    /// See [`node::Shard::serve`]. `access` is from [`Self::access_on_shard`].
     pub fn read_on_shard(
         &mut self,
         env: &mut ShardEnv,
         (conn, session): (ConnId, &Arc<Session>),
-        request: Message,
-        access: Access,
+        (request, access): (Message, Access),
+        data: Option<(Box<Wanted>, Bytes)>,
     ) -> Served {
         let Message { tid, priority, body: Body::MOSDOp(msg) } = request else { return Served::Declined(request) };
-        let (share, trace) = (env.tracker.client_load().take(0), env.tracker.begin(env.now, env.now));
+        let arrived = data.as_ref().map_or(env.now, |(wanted, _)| wanted.since);
+        let (share, trace) = (env.tracker.client_load().take(0), env.tracker.begin(arrived, arrived));
         let mut op = ClientOp::new((conn, session.clone()), (tid, priority), msg, access, share, trace);
-        op.trace.mark(env.now, Event::Started);
+        op.trace.mark(arrived, Event::Started);
+        let request = |op: ClientOp| Message { tid, priority, body: Body::MOSDOp(op.msg) };
+        if let Some((wanted, data)) = data {
+            if !self.pg.was_unchanged(&op.head(), wanted.version) && !injected_bugs::has(Bug::OutdatedShardRead) {
+                return Served::Declined(request(op));
+            }
+            op.prefetched.insert(ReadRange { soid: wanted.oid.hobj, off: wanted.off, len: wanted.len }, data);
+        }
         match self.try_read(env, &op) {
-            Some(reply) => {
+            Some(Executed::Reply { reply, effects: None, read }) => {
+                if self.is_primary() {
+                    self.pg.count_read(read);
+                }
                 self.pg.count(env.now, env.tracker, &op, &reply);
                 Served::Reply(op.end(env.now, env.tracker, *reply))
             }
-            None => Served::Declined(Message { tid, priority, body: Body::MOSDOp(op.msg) }),
+            Some(Executed::Blocked(Blocked::Read(ranges))) if ranges.len() == 1 && op.prefetched.is_empty() => {
+                let ReadRange { ref soid, off, len } = ranges[0];
+                let (coll, oid, version) = (self.pg.coll(), soid.clone().into(), self.pg.info.last_update);
+                let wanted = Wanted { coll, oid, off, len, since: env.now, version };
+                Served::NeedsData(request(op), Box::new(wanted))
+            }
+            _ => Served::Declined(request(op)),
         }
     }
 
-    fn try_read(&mut self, env: &ShardEnv, op: &ClientOp) -> Option<Box<MOSDOpReply>> {
+    /// `None` if the op may not be carried out here and now.
+    fn try_read(&mut self, env: &ShardEnv, op: &ClientOp) -> Option<Executed> {
         let pg = &mut self.pg;
         if !pg.is_in_order(env, op) {
             return None;
@@ -66,10 +88,10 @@ impl Pg {
         match &self.role {
             Role::Primary(p) if p.may_read_now(pg, env.now, op) => pg.execute_read(Some(p), env, op),
             Role::Replica(r) if r.may_read_now(pg, env.now, op) => {
-                let reply = pg.execute_read(None, env, op);
+                let executed = pg.execute_read(None, env, op);
                 // The primary's writes do not update the contexts here.
                 pg.contexts.clear();
-                reply
+                executed
             }
             _ => None,
         }
@@ -77,14 +99,14 @@ impl Pg {
 }
 
 impl Primary {
-    /// Whether [`Self::admit`] would carry out this read without any wait.
+    /// Whether [`Self::admit`] would carry out this read without any wait. Trimming need not come first, since no
+    /// lock is taken.
     fn may_read_now(&self, pg: &PgCopy, now: Now, op: &ClientOp) -> bool {
         let head = op.head();
-        let is_free = pg.contexts.is_readable(&head) || injected_bugs::has(Bug::UnlockedShardRead);
+        let is_free = pg.contexts.is_readable(&head) && !pg.waiting.may_delay(&head);
         self.serves(pg)
             && pg.readable(now.mono) == Readable::Yes
-            && is_free
-            && !pg.waiting.may_delay(&head)
+            && (is_free || injected_bugs::has(Bug::UnlockedShardRead))
             && !self.given_up.contains(&head)
             && !self.scrub.repairs.awaits_lock(&head)
     }
@@ -100,21 +122,17 @@ impl PgCopy {
             && self.lacks_caps(env.cfg, op).is_none()
     }
 
-    fn execute_read(&mut self, primary: Option<&Primary>, env: &ShardEnv, op: &ClientOp) -> Option<Box<MOSDOpReply>> {
+    fn execute_read(&mut self, primary: Option<&Primary>, env: &ShardEnv, op: &ClientOp) -> Option<Executed> {
         let around = OpSurroundings { now: env.now, store: env.store, cfg: env.cfg, failsafe_full: false };
-        let executed = self.with_op_env_in(primary, around, op, |op_env| {
+        self.with_op_env_in(primary, around, op, |op_env| {
             let head = op.head();
-            if op_env.availability.is_missing(&head) {
+            // A name that is too long must not get into the cache.
+            if ops::checked_access(op_env, &op.msg).is_err() || op_env.availability.is_missing(&head) {
                 return None;
             }
             // The first op on an object with watchers starts their timers.
             let context = op_env.contexts.load(op_env.store, op_env.coll(), &head).ok()?;
             context.obs.oi.watchers.is_empty().then(|| ops::execute(op_env, &op.msg))
-        })?;
-        let Executed::Reply { reply, effects: None, read } = executed else { return None };
-        if primary.is_some() {
-            self.count_read(read);
-        }
-        Some(reply)
+        })
     }
 }

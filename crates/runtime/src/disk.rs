@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use node::Token;
 use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
-use store::{ReadRequest, Scattered, Scrubbed};
+use store::{ReadRequest, RingReads, Scattered, Scrubbed};
 use tokio::sync::mpsc;
 use types::GHObject;
 
@@ -128,6 +128,11 @@ pub trait BulkRead: Send + Sync {
 
     /// All that [`Disk::reader`] can read, for shards.
     fn reader(&self) -> &dyn ObjectRead;
+
+    /// For the small reads of one more thread, if io_uring can be used.
+    fn new_ring(&self) -> Option<RingReads> {
+        None
+    }
 
     /// Reads what [`os::Residency::would_wait`] is about.
     fn prefetch(&self, _accesses: &[Access]) {}

@@ -27,6 +27,7 @@ use crate::group_commit::GroupCommit;
 use crate::load::{CpuWatch, machine_load};
 use crate::log::NodeLog;
 use crate::net::Endpoints;
+use crate::reads_event::ReadsEvent;
 use crate::run::RuntimeConfig;
 use crate::sockets::{Acceptor, Ready, SocketSet};
 use crate::wakeup::Wakeup;
@@ -40,7 +41,6 @@ mod reads;
 use control::Control;
 use links::make_addresses;
 pub(crate) use prefetch::Pools;
-use reads::ReadsEvent;
 
 /// How often, and for how long, a node may continue by itself before sockets are served.
 const CONTINUE_MAX: usize = 64;
@@ -67,6 +67,10 @@ pub(crate) struct TimeSlice {
 impl TimeSlice {
     pub fn is_over(&mut self, now: Duration) -> bool {
         self.used(now) >= TIME_SLICE
+    }
+
+    pub fn has_begun(&self) -> bool {
+        self.began.is_some()
     }
 
     fn used(&mut self, now: Duration) -> Duration {
@@ -140,7 +144,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             shell,
             bulk,
             pools,
-            reads_event: ReadsEvent::of(&disk),
+            reads_event: ReadsEvent::new(disk.reads_event()),
             disk,
             acceptors,
             sockets: SocketSet::new(ready),
@@ -291,7 +295,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 break;
             }
         }
-        slice.began.is_some()
+        slice.has_begun()
     }
 
     /// The exit code, once all promised writes, messages and logins are done or have timed out.

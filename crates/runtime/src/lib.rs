@@ -30,6 +30,7 @@ mod local_time;
 mod log;
 mod log_queue;
 mod net;
+mod reads_event;
 mod run;
 mod sockets;
 mod stdio;

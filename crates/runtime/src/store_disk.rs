@@ -43,9 +43,7 @@ impl StoreDisk {
             StoreEvent::Failed(why) => events.failed(why),
         })?;
         let reader = store.reader();
-        let ring =
-            RingReads::new(&reader).inspect_err(|e| tracing::debug!("small reads use threads, not io_uring: {e}"));
-        Ok((Self { store: Some(store), reader, ring: ring.ok(), completions, failed: false }, queue))
+        Ok((Self { store: Some(store), ring: reader.new_ring(), reader, completions, failed: false }, queue))
     }
 
     /// The store itself, for its metadata and space.
@@ -142,6 +140,10 @@ impl BulkRead for Reader {
 
     fn reader(&self) -> &dyn ObjectRead {
         self
+    }
+
+    fn new_ring(&self) -> Option<RingReads> {
+        RingReads::new(self).inspect_err(|e| tracing::debug!("small reads use threads, not io_uring: {e}")).ok()
     }
 
     fn prefetch(&self, accesses: &[Access]) {

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use std::{future::poll_fn, io, net};
 
 use anyhow::Context as _;
+use node::Wanted;
 use shell::{Lent, LinkId, Orders, Reports, Sockets as _, Worker};
+use store::{ReadRequest, RingReads};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -18,6 +20,7 @@ use crate::allocator;
 use crate::clock;
 use crate::disk::BulkRead;
 use crate::driver::{SHUTDOWN_TIMEOUT, TimeSlice};
+use crate::reads_event::ReadsEvent;
 use crate::sockets::{READ_BUDGET, SocketSet, link_error};
 use crate::wakeup::Wakeup;
 
@@ -61,8 +64,8 @@ impl Workers {
                 allocator::cache_small_blocks();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.expect("an event loop, as the daemon has one already");
-                let thread = WorkerThread::new(worker, store, inbox, driver, started);
-                let task = runtime.spawn(tokio::task::unconstrained(thread.run()));
+                let run = async move { WorkerThread::new(worker, store, inbox, driver, started).run().await };
+                let task = runtime.spawn(tokio::task::unconstrained(run));
                 runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
             };
             let name = format!("msgr-worker-{index}");
@@ -145,6 +148,8 @@ impl Drop for ToDriver {
 struct WorkerThread {
     worker: Worker,
     store: Arc<dyn BulkRead>,
+    ring: Option<RingReads>,
+    reads_event: ReadsEvent,
     sockets: SocketSet,
     inbox: UnboundedReceiver<ToWorker>,
     driver: ToDriver,
@@ -164,9 +169,12 @@ impl WorkerThread {
         driver: ToDriver,
         started: Instant,
     ) -> Self {
+        let ring = store.new_ring();
         Self {
             worker,
             store,
+            reads_event: ReadsEvent::new(ring.as_ref().and_then(|ring| ring.finished_event().ok())),
+            ring,
             sockets: SocketSet::new(Arc::default()),
             inbox,
             driver,
@@ -180,18 +188,19 @@ impl WorkerThread {
 
     async fn run(mut self) {
         loop {
-            self.turn();
+            let more = self.turn();
             if self.end_at.is_some_and(|at| !self.worker.has_unsent() || at <= self.started.elapsed()) {
                 return;
             }
-            self.wait().await;
+            self.wait(more).await;
             tokio::task::yield_now().await;
         }
     }
 
-    /// Writes what the shell has sent, and passes on everything that has arrived.
-    fn turn(&mut self) {
+    /// Writes what the shell has sent, and handles everything that has arrived. Returns whether there is more to do at once.
+    fn turn(&mut self) -> bool {
         let now = self.started.elapsed();
+        self.take_reads();
         self.write_all(now);
         let mut ids = std::mem::take(&mut self.ids);
         self.sockets.ready.take(&mut ids);
@@ -206,19 +215,47 @@ impl WorkerThread {
         self.worker.wake(now);
         // Writing replies may allow a client to continue, and reading may need a reply.
         self.write_all(now);
-        while let Some(link) = self.worker.resume(now) {
-            self.serve_socket(link);
-            self.write_all(now);
-        }
+        let more = self.serve_waiting(now);
+        self.write_all(now);
         while let Some((link, unsent)) = self.worker.poll_hangup() {
             self.sockets.hang_up(link, unsent);
         }
         self.report();
+        more
     }
 
-    /// Passes on what has arrived, so that the node can begin with it.
+    /// Reads requests of clients that were throttled and may continue, for one time slice; returns whether there were any.
+    fn serve_waiting(&mut self, now: Duration) -> bool {
+        let mut slice = TimeSlice::default();
+        while let Some(link) = self.worker.resume(now) {
+            self.serve_socket(link);
+            if slice.is_over(self.started.elapsed()) {
+                break;
+            }
+        }
+        slice.has_begun()
+    }
+
+    fn start_reads(&mut self) {
+        while let Some((token, &Wanted { coll, ref oid, off, len, .. })) = self.worker.next_read() {
+            let request = ReadRequest { token, coll, oid: oid.clone(), off, len };
+            if !self.ring.as_mut().is_some_and(|ring| ring.start(&request)) {
+                self.worker.read_done(clock::now(self.started), self.store.reader(), token, None);
+            }
+        }
+        self.ring.iter_mut().for_each(RingReads::submit);
+    }
+
+    fn take_reads(&mut self) {
+        while let Some((request, data)) = self.ring.as_mut().and_then(RingReads::next_finished) {
+            self.worker.read_done(clock::now(self.started), self.store.reader(), request.token, data);
+        }
+    }
+
+    /// Passes on what has arrived, so that the disk and the node can begin with it.
     fn report(&mut self) {
         self.handle_arrived();
+        self.start_reads();
         if let Some(reports) = self.worker.take_reports() {
             // Fails if the driver has ended.
             let _ = self.driver.report.send(FromWorker { worker: self.driver.worker, reports: Some(reports) });
@@ -270,12 +307,12 @@ impl WorkerThread {
         }
     }
 
-    /// Takes what the driver has sent; waits if there is nothing to do.
-    async fn wait(&mut self) {
+    /// Takes what the driver has sent; waits if there is nothing to do, and no `more` is left.
+    async fn wait(&mut self, more: bool) {
         let deadline = [self.worker.next_deadline(), self.end_at].into_iter().flatten().min();
         self.wakeup.set(self.started, deadline);
         poll_fn(|cx| {
-            let mut awake = self.sockets.ready.poll_any(cx).is_ready();
+            let mut awake = more | self.sockets.ready.poll_any(cx).is_ready() | self.reads_event.poll(cx);
             while self.end_at.is_none()
                 && let Poll::Ready(item) = self.inbox.poll_recv(cx)
             {

@@ -50,6 +50,7 @@ mod parked;
 mod passed_ops;
 mod precompression;
 mod prefetch;
+mod shard_reads;
 mod worker;
 
 pub use address::Address;

@@ -7,25 +7,27 @@
 //! [`Reports`] and [`Orders`].
 //!
 //! Invariants:
-//! - A session is served by one worker, and each direction is one queue. So messages stay in order, and a connection is
-//!   closed after what was sent before.
-//! - The shard answers no request before an earlier one of its session for the same object ([`crate::passed_ops`]).
+//! - A session is served by one worker, and each direction is one queue. So a connection is closed after what was
+//!   sent before.
+//! - Of a session's requests for one object, only reads pass each other, as they may in the node ([`crate::passed_ops`],
+//!   [`crate::shard_reads`]).
 //! - A worker never has more unhandled messages with the shell than its part of [`node::Node::client_room`] allows,
 //!   except for a single one that is larger, and those of [exempt](crate::flow) clients.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use foldhash::HashMap;
 use messages::{Body, DecodeError, Message};
 use msgr::{Detached, LinkError, TxQueue};
-use node::{ConnId, Now, Peer, Served, Shard};
+use node::{ConnId, Now, Peer, Served, Shard, Wanted};
 use os::ObjectRead;
 
 use crate::flow::{Flow, MESSAGE_MIN, is_command};
 use crate::injected_bugs::{self, Bug};
 use crate::passed_ops::PassedOps;
+use crate::shard_reads::ShardReads;
 use crate::{Limits, LinkId, Sockets, Step};
 
 /// A client with this many unanswered commands is no longer [exempt](crate::flow).
@@ -124,6 +126,24 @@ pub struct Lent {
     pub(crate) client: Option<Peer>,
 }
 
+/// A client's message that has been neither answered nor reported.
+#[derive(Debug)]
+pub(crate) struct Request {
+    pub link: LinkId,
+    pub conn: ConnId,
+    pub msg: Message,
+    /// What it takes of the worker's room.
+    pub cost: u64,
+}
+
+/// What [`Worker::handle_next`] has yet to look at.
+#[derive(Debug)]
+enum Arrived {
+    Request(Request),
+    /// The end of a session.
+    End(LinkId, Report),
+}
+
 #[derive(Debug)]
 struct Link {
     conn: ConnId,
@@ -145,8 +165,9 @@ pub struct Worker {
     room: Room,
     /// The cost of all messages that were passed to the shell since the beginning, or may be.
     handed: u64,
-    /// What [`Self::handle_next`] has yet to look at.
-    arrived: VecDeque<(LinkId, Report)>,
+    arrived: VecDeque<Arrived>,
+    reads: ShardReads,
+    answered: u64,
     reports: Vec<Report>,
     caught_up: Vec<(ConnId, u64)>,
     said_waiting: bool,
@@ -166,6 +187,8 @@ impl Worker {
             room: Room { bytes: MESSAGE_MIN, taken: 0 },
             handed: 0,
             arrived: VecDeque::new(),
+            reads: ShardReads::default(),
+            answered: 0,
             reports: Vec::new(),
             caught_up: Vec::new(),
             said_waiting: false,
@@ -200,39 +223,81 @@ impl Worker {
         !self.arrived.is_empty()
     }
 
-    /// Lets the shard answer the next message that has arrived, or else reports it. Returns whether it was answered. `now`
-    /// must have been read after [`Sockets::advance`] returned: leases are checked with it.
-    pub fn handle_next(&mut self, now: Now, store: &dyn ObjectRead) -> bool {
-        let report = match self.arrived.pop_front() {
-            Some((link, Report::Message { conn, msg, cost })) => match self.offer(now, store, link, msg) {
-                Served::Reply(reply) => {
-                    self.handed -= cost;
-                    self.send(link, &reply);
-                    return true;
-                }
-                Served::Declined(msg) => {
-                    if let (Some(served), Body::MOSDOp(op)) = (self.links.get_mut(&link), &msg.body) {
-                        served.passed.add(msg.tid, op);
-                    }
-                    Report::Message { conn, msg, cost }
-                }
-            },
-            Some((_, end)) => end,
-            None => return false,
-        };
-        self.reports.push(report);
-        false
+    /// Offers the next message that has arrived to the shard, or reports it. `now` must have been read after
+    /// [`Sockets::advance`] returned: leases are checked with it.
+    pub fn handle_next(&mut self, now: Now, store: &dyn ObjectRead) {
+        match self.arrived.pop_front() {
+            Some(Arrived::Request(request)) => self.offer(now, store, request, None),
+            Some(Arrived::End(link, report)) => {
+                self.abandon_reads(link);
+                self.reports.push(report);
+            }
+            None => {}
+        }
     }
 
-    fn offer(&mut self, now: Now, store: &dyn ObjectRead, link: LinkId, msg: Message) -> Served {
-        let (Some(shard), Some(served), Body::MOSDOp(op)) = (&mut self.shard, self.links.get_mut(&link), &msg.body)
-        else {
-            return Served::Declined(msg);
+    /// The next read for the driver to start, with its number for [`Self::read_done`].
+    pub fn next_read(&mut self) -> Option<(u64, &Wanted)> {
+        self.reads.next_to_start()
+    }
+
+    /// A read has ended. Without data, its request goes to the node, which finds out what is wrong.
+    pub fn read_done(&mut self, now: Now, store: &dyn ObjectRead, number: u64, data: Option<Bytes>) {
+        match (self.reads.take(number), data) {
+            (Some((request, wanted)), Some(data)) => self.offer(now, store, request, Some((wanted, data))),
+            (Some((request, _)), None) => self.pass_on(request),
+            (None, _) => {}
+        }
+    }
+
+    /// How many requests the shard has answered, for tests.
+    pub fn answered(&self) -> u64 {
+        self.answered
+    }
+
+    fn offer(&mut self, now: Now, store: &dyn ObjectRead, request: Request, data: Option<(Box<Wanted>, Bytes)>) {
+        let may_answer = self.may_answer(&request);
+        let Request { link, conn, msg, cost } = request;
+        let served = match &mut self.shard {
+            Some(shard) if may_answer => shard.serve(now, store, conn, msg, data),
+            _ => Served::Declined(msg),
+        };
+        match served {
+            Served::Reply(reply) => {
+                self.handed -= cost;
+                self.answered += 1;
+                self.send(link, &reply);
+            }
+            Served::NeedsData(msg, wanted) => self.reads.add(Request { link, conn, msg, cost }, wanted),
+            Served::Declined(msg) => {
+                // A write must not change what they return.
+                if let Body::MOSDOp(op) = &msg.body {
+                    self.reads.take_of(link, Some(op)).into_iter().for_each(|read| self.pass_on(read));
+                }
+                self.pass_on(Request { link, conn, msg, cost });
+            }
+        }
+    }
+
+    fn may_answer(&mut self, request: &Request) -> bool {
+        let (Some(served), Body::MOSDOp(op)) = (self.links.get_mut(&request.link), &request.msg.body) else {
+            return false;
         };
         // Without memory for a reply, the shell parks the request.
         let has_memory = self.room.bytes > 0 && served.connection.transmit().len() as u64 <= self.flow.unsent_max();
-        let is_next = !served.passed.may_be_before(op) || injected_bugs::has(Bug::OvertakingRead);
-        if has_memory && is_next { shard.serve(now, store, served.conn, msg) } else { Served::Declined(msg) }
+        has_memory && (!served.passed.may_be_before(op) || injected_bugs::has(Bug::OvertakingRead))
+    }
+
+    fn pass_on(&mut self, Request { link, conn, msg, cost }: Request) {
+        if let (Some(served), Body::MOSDOp(op)) = (self.links.get_mut(&link), &msg.body) {
+            served.passed.add(msg.tid, op);
+        }
+        self.reports.push(Report::Message { conn, msg, cost });
+    }
+
+    /// The end of a session has to be its last report.
+    fn abandon_reads(&mut self, link: LinkId) {
+        self.handed -= self.reads.take_of(link, None).iter().map(|read| read.cost).sum::<u64>();
     }
 
     fn send(&mut self, link: LinkId, msg: &Message) -> Option<&mut Link> {
@@ -304,11 +369,14 @@ impl Worker {
 
     /// When [`Self::wake`] is due.
     pub fn next_deadline(&self) -> Option<Duration> {
-        [self.flow.next_deadline(), self.idle_check].into_iter().flatten().min()
+        [self.flow.next_deadline(), self.reads.next_deadline(), self.idle_check].into_iter().flatten().min()
     }
 
-    /// Closes the connections that were idle for too long.
+    /// Gives up reads that take too long, and closes the connections that were idle for too long.
     pub fn wake(&mut self, now: Duration) {
+        while let Some(late) = self.reads.take_late(now) {
+            self.pass_on(late);
+        }
         if self.idle_check.is_none_or(|at| at > now) {
             return;
         }
@@ -349,7 +417,7 @@ impl Worker {
     /// Closes a connection because of an error.
     fn drop_link(&mut self, link: LinkId, error: LinkError) {
         if let Some(served) = self.links.get(&link) {
-            self.arrived.push_back((link, Report::Lost { conn: served.conn, error }));
+            self.arrived.push_back(Arrived::End(link, Report::Lost { conn: served.conn, error }));
             self.hang_up(link);
         }
     }
@@ -389,15 +457,14 @@ impl Sockets for Worker {
                         let cost = cost_of(&msg, len);
                         self.handed += cost;
                         unanswered.add(&msg);
-                        let report = Report::Message { conn, msg, cost };
-                        if report.needs_room() || unanswered.are_too_many() {
+                        if !is_command(&msg) || unanswered.are_too_many() {
                             self.flow.end_exemption(link);
                         }
-                        self.arrived.push_back((link, report));
+                        self.arrived.push_back(Arrived::Request(Request { link, conn, msg, cost }));
                         self.flow.took_message(link);
                     }
                     Err(source) => {
-                        self.arrived.push_back((link, Report::Undecodable { conn, kind, source }));
+                        self.arrived.push_back(Arrived::End(link, Report::Undecodable { conn, kind, source }));
                         self.hang_up(link);
                     }
                 }
@@ -435,14 +502,13 @@ impl Sockets for Worker {
 
     fn link_lost(&mut self, _now: Duration, link: LinkId, error: LinkError) {
         if let Some(served) = self.forget(link) {
-            self.arrived.push_back((link, Report::Lost { conn: served.conn, error }));
+            self.arrived.push_back(Arrived::End(link, Report::Lost { conn: served.conn, error }));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use types::osd_op::{OsdOp, op};
 
     use super::*;

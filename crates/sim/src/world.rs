@@ -27,6 +27,7 @@ use crate::trace::Trace;
 
 mod driver;
 mod faults;
+mod workers;
 
 use driver::DiskRead;
 
@@ -106,6 +107,11 @@ pub(crate) enum Event {
         incarnation: u32,
         worker: usize,
     },
+    ShardReadDone {
+        host: HostId,
+        incarnation: u32,
+        read: Box<workers::ShardRead>,
+    },
     /// The SYN of a new connection arrives.
     Dial {
         pipe: PipeId,
@@ -150,8 +156,10 @@ pub struct World {
     limits: Limits,
     /// The number of workers that serve the clients of each OSD.
     pub workers: usize,
-    /// How many requests their shards have answered.
-    pub answered_by_shards: u64,
+    /// Out of 100 requests to their shards, how many find no data in memory.
+    pub uncached_percent: u64,
+    /// How long a shard's reads from the disk take at least.
+    pub shard_read_time: Duration,
     /// Out of 100 accesses of an OSD to its store, how many wait for a prefetch.
     pub cold_percent: u64,
     queue: BinaryHeap<Reverse<(Duration, u64)>>,
@@ -184,7 +192,8 @@ impl World {
             net: Net::new(buffer),
             limits,
             workers: [0, 1, 0, 2][(seed % 4) as usize],
-            answered_by_shards: 0,
+            uncached_percent: [0, 30, 100][(seed / 4 % 3) as usize],
+            shard_read_time: Duration::ZERO,
             cold_percent: [0, 0, 0, 5, 50][(seed % 5) as usize],
             queue: BinaryHeap::new(),
             events: BTreeMap::new(),
@@ -405,6 +414,7 @@ impl World {
             | Event::Prefetched { host, .. }
             | Event::HandOver { host, .. }
             | Event::WorkerRuns { host, .. }
+            | Event::ShardReadDone { host, .. }
             | Event::Feed { host, .. } => Some(*host),
             Event::Dial { to, .. } => host::listener(self.hosts.len(), *to).map(|(host, _)| host),
             Event::Dialled { pipe, .. } => Some(self.net.pipes[*pipe].ends[0].host),
@@ -432,6 +442,7 @@ impl World {
             Event::Prefetched { host, incarnation, id } => self.prefetched(host, incarnation, id),
             Event::HandOver { host, incarnation, worker } => self.handed_over(host, incarnation, worker),
             Event::WorkerRuns { host, incarnation, worker } => self.worker_runs(host, incarnation, worker),
+            Event::ShardReadDone { host, incarnation, read } => self.shard_read_done(host, incarnation, *read),
             Event::Feed { host, incarnation, input } => self.step(host, incarnation, *input),
             Event::Dial { pipe, to } => self.dial_arrives(pipe, to),
             Event::Dialled { pipe, ok } => self.dialled(pipe, ok),

@@ -643,7 +643,10 @@ impl BlockDevice for FileDevice {
             // At most the beginning was cached.
             out.truncate(out.len() - read);
         }
-        self.missed.store(read < n, Ordering::Relaxed);
+        // Seldom, so that threads that only read do not slow each other down.
+        if self.missed.load(Ordering::Relaxed) != (read < n) {
+            self.missed.store(read < n, Ordering::Relaxed);
+        }
         Ok(read == n)
     }
 

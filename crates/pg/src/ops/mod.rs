@@ -48,6 +48,7 @@ pub use access::Access;
 pub(crate) use access::{Call, calls};
 pub use copy::{Copied, CopyData, Fetch, RemoteCopy};
 pub(crate) use finish::logged_error;
+pub(crate) use precheck::checked_access;
 pub use precheck::execute;
 pub use scrub_writes::{
     clear_overlaps, record_chosen, record_digests, record_rebuilt, record_replaced, record_snapset, unshare_head,

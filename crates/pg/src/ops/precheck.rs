@@ -40,7 +40,9 @@ pub fn execute(env: &mut OpEnv, msg: &MOSDOp) -> Executed {
     }
 }
 
-fn checked_access(env: &OpEnv, msg: &MOSDOp) -> Result<Access, Errno> {
+/// # Errors
+/// The errno for a request that is wrong whatever its object contains.
+pub(crate) fn checked_access(env: &OpEnv, msg: &MOSDOp) -> Result<Access, Errno> {
     let access = Access::of(msg)?;
     if access.pg_op {
         return Ok(access);

@@ -1,45 +1,17 @@
 //! Data that the node reads: from memory, through io_uring, or on another thread.
 
-#![allow(unsafe_code, reason = "tokio cannot check that a descriptor stays open")]
-
-use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use node::{Input, Node, Token};
 use os::{ReadError, ScrubRead};
 use store::{ReadRequest, Scattered};
-use tokio::io::unix::AsyncFd;
 
 use super::{Driver, Internal};
 use crate::disk::{BulkRead, Completion, Disk};
 
 /// The data, and what of it is to be defragmented.
 type ReadResult = Result<(Option<Bytes>, Vec<Scattered>), ReadError>;
-
-/// Tells when a read without a thread has finished.
-#[derive(Debug)]
-pub(super) struct ReadsEvent(Option<AsyncFd<OwnedFd>>);
-
-impl ReadsEvent {
-    pub fn of(disk: &impl Disk) -> Self {
-        // SAFETY: the `AsyncFd` owns the descriptor, which is therefore open, and its own, until it is dropped.
-        Self(disk.reads_event().and_then(|event| unsafe { AsyncFd::register(event) }.ok()))
-    }
-
-    /// Whether one has finished since the last call; otherwise the task is woken when one does.
-    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
-        let mut any = false;
-        while let Some(event) = &self.0
-            && let Poll::Ready(Ok(mut ready)) = event.poll_read_ready(cx)
-        {
-            ready.clear_ready();
-            any = true;
-        }
-        any
-    }
-}
 
 impl<N: Node, D: Disk> Driver<N, D> {
     pub(super) fn read(&mut self, request: ReadRequest) {

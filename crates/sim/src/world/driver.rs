@@ -34,13 +34,13 @@ enum ReadKind {
 }
 
 /// Decides by chance which accesses a store would wait for, whatever it has in memory.
-struct Misses {
+pub(super) struct Misses {
     rng: RefCell<Rng>,
     percent: u64,
 }
 
 impl Misses {
-    fn with_store<R>(&self, store: &dyn ObjectRead, f: impl FnOnce(&dyn ObjectRead) -> R) -> R {
+    pub(super) fn with_store<R>(&self, store: &dyn ObjectRead, f: impl FnOnce(&dyn ObjectRead) -> R) -> R {
         match self.percent {
             0 => f(store),
             _ => f(&ColdStore { store, would_wait: &|_| self.rng.borrow_mut().percent(self.percent) }),
@@ -49,7 +49,7 @@ impl Misses {
 }
 
 impl World {
-    fn misses(&mut self) -> Misses {
+    pub(super) fn misses(&mut self) -> Misses {
         let rng = if self.cold_percent > 0 { self.rng.fork() } else { Rng::new(0) };
         Misses { rng: rng.into(), percent: self.cold_percent }
     }
@@ -116,66 +116,8 @@ impl World {
         self.plan_wake(host);
     }
 
-    /// Passes on what the host's shell and its workers have for each other. It arrives in order, and later.
-    fn hand_over(&mut self, host: HostId) {
-        for index in 0..self.hosts[host].workers.len() {
-            while let Some((link, mut unsent)) = self.hosts[host].workers[index].worker.poll_hangup() {
-                self.hang_up(host, link, &mut unsent);
-            }
-            let h = &mut self.hosts[host];
-            let incarnation = h.incarnation;
-            let Helper { worker, is_due, orders, reports } = &mut h.workers[index];
-            let before = orders.len() + reports.len();
-            orders.extend(h.shell.as_mut().and_then(|shell| shell.take_orders(index)));
-            reports.extend(worker.take_reports());
-            let new = orders.len() + reports.len() - before;
-            if worker.has_arrived() && !std::mem::replace(is_due, true) {
-                let delay = self.between_us(self.fault_rates.delay_us);
-                self.schedule(delay, Event::WorkerRuns { host, incarnation, worker: index });
-            }
-            for _ in 0..new {
-                let delay = self.between_us(self.fault_rates.delay_us);
-                self.schedule(delay, Event::HandOver { host, incarnation, worker: index });
-            }
-        }
-    }
-
-    pub(super) fn worker_runs(&mut self, host: HostId, incarnation: u32, index: usize) {
-        if self.is_running(host, incarnation) {
-            self.hosts[host].workers[index].is_due = false;
-            self.handle_arrived(host, index);
-            self.settle(host);
-        }
-    }
-
-    /// A worker handles what its clients have sent.
-    fn handle_arrived(&mut self, host: HostId, index: usize) {
-        while self.hosts[host].workers[index].worker.has_arrived() {
-            let misses = self.misses();
-            let h = &mut self.hosts[host];
-            let now = h.now(self.now);
-            let worker = &mut h.workers[index].worker;
-            self.answered_by_shards += u64::from(misses.with_store(h.disk.reader(), |s| worker.handle_next(now, s)));
-        }
-    }
-
-    /// Something arrives at a worker or from one.
-    pub(super) fn handed_over(&mut self, host: HostId, incarnation: u32, index: usize) {
-        if !self.is_running(host, incarnation) {
-            return;
-        }
-        let Host { shell, workers, .. } = &mut self.hosts[host];
-        let Helper { worker, orders, reports, .. } = &mut workers[index];
-        if reports.is_empty() || !orders.is_empty() && self.rng.percent(50) {
-            orders.pop_front().into_iter().for_each(|orders| worker.obey(orders));
-        } else if let (Some(reports), Some(shell)) = (reports.pop_front(), shell) {
-            shell.receive(index, reports);
-        }
-        self.settle(host);
-    }
-
     /// Closes a socket after writing as much of `unsent` as it takes.
-    fn hang_up(&mut self, host: HostId, link: LinkId, unsent: &mut TxQueue) {
+    pub(super) fn hang_up(&mut self, host: HostId, link: LinkId, unsent: &mut TxQueue) {
         self.hosts[host].lent.remove(&link);
         if let Some((pipe, end)) = self.hosts[host].links.remove(&link) {
             self.close_end(pipe, end, unsent);

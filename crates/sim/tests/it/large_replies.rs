@@ -51,3 +51,17 @@ fn nor_do_those_to_reads_that_have_waited_in_their_pg() {
         }
     }
 }
+
+#[test]
+fn nor_if_only_a_shard_has_seen_such_replies_before() {
+    let (mut c, object) = cluster(1);
+    let read = object.clone().omap_get_by_keys([&b"key"[..]]);
+    c.run(1);
+    longest_queue(&mut c, [read.clone()].into_iter());
+    assert_eq!(c.world.answered_by_shards(), 1);
+    c.run(2);
+    c.world.hang_disk(c.osds[0], Duration::from_millis(500));
+    let write = object.append(vec![1].into());
+    let longest = longest_queue(&mut c, [write].into_iter().chain(std::iter::repeat_n(read, 60)));
+    assert!((REPLY..17 << 20).contains(&longest), "{longest} bytes");
+}

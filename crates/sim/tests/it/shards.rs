@@ -1,5 +1,6 @@
 //! Reads that an OSD's shards answer.
 
+use std::assert_matches;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
@@ -7,10 +8,10 @@ use bytes::Bytes;
 use rados::{ObjectOp, OpReply, Reply, Request, TellTarget};
 use serde_json::{Value, json};
 use sim::{Cluster, Plan, PoolPlan};
-use types::errno::ESHUTDOWN;
+use types::errno::{ENAMETOOLONG, ESHUTDOWN};
 use types::osd_flag;
 
-/// With it, OSDs have one shard and all metadata in memory.
+/// With it, OSDs have one shard and everything in memory.
 const SEED: u64 = 1;
 
 /// Three OSDs with one PG, an object that contains "old", and the number of its primary.
@@ -49,9 +50,9 @@ fn tell(c: &mut Cluster, osd: usize, command: &Value) -> Value {
 
 /// Sends a read ten times, and returns how often a shard has answered.
 fn answered_by_shards(c: &mut Cluster, read: &ObjectOp) -> u64 {
-    let before = c.world.answered_by_shards;
+    let before = c.world.answered_by_shards();
     (0..10).for_each(|_| assert_eq!(ask(c, read.clone()).result, 0));
-    c.world.answered_by_shards - before
+    c.world.answered_by_shards() - before
 }
 
 #[test]
@@ -112,6 +113,54 @@ fn a_write_that_a_member_may_lack_is_shown_to_nobody() {
     assert!(catch_unwind(read_during_writes).is_err());
 }
 
+/// A cluster whose shards read all data from the disk, which takes this long. They have just left a read to the OSD.
+fn uncached_cluster(read_time: Duration) -> (Cluster, ObjectOp) {
+    let (mut c, object, _) = cluster();
+    (c.world.uncached_percent, c.world.shard_read_time) = (100, read_time);
+    ask(&mut c, object.clone().read(0, 3));
+    (c, object)
+}
+
+#[test]
+fn they_read_from_the_disk_and_leave_some_reads_to_be_measured() {
+    let (mut c, object) = uncached_cluster(Duration::from_millis(20));
+    assert_matches!(answered_by_shards(&mut c, &object.read(0, 3)), 5..=9);
+}
+
+#[test]
+fn a_read_from_the_disk_does_not_see_the_write_that_its_client_has_sent_just_after() {
+    let (mut c, object) = uncached_cluster(Duration::from_millis(200));
+    let requests = [object.clone().read(0, 3), object.write_full(Bytes::from("new"))].map(|op| post(&mut c, op));
+    assert_eq!(reply(&mut c, requests[0]).data(0), "old");
+}
+
+#[test]
+fn a_read_that_hangs_is_left_to_the_osd() {
+    let (mut c, object) = uncached_cluster(Duration::from_secs(60));
+    let read = post(&mut c, object.read(0, 3));
+    assert!(!c.wait_reply(read, Duration::from_millis(400)) && c.wait_reply(read, Duration::from_millis(200)));
+}
+
+#[test]
+fn data_that_was_overwritten_while_it_was_read_is_not_returned() {
+    let run = |seed| {
+        let mut plan = Plan { clients: 8, model_disks: true, ..Plan::default() };
+        (plan.mix.objects, plan.mix.depth, plan.mix.think) = (16, 1, Duration::from_millis(2));
+        let mut c = Cluster::new(seed, &plan);
+        (c.world.uncached_percent, c.world.shard_read_time) = (100, Duration::from_millis(20));
+        c.wait_up(3);
+        c.create_pool(1);
+        c.wait_clean();
+        c.load(true);
+        c.run(4);
+        c.settle();
+    };
+    run(SEED);
+    pg::injected_bugs::inject(Some(pg::injected_bugs::Bug::OutdatedShardRead));
+    let panic = [1, 5, 7, 11].into_iter().find_map(|seed| catch_unwind(|| run(seed)).err()).expect("it is found");
+    assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("no valid order")));
+}
+
 #[test]
 fn a_primary_that_is_cut_off_answers_only_until_its_lease_ends() {
     let (mut c, object, primary) = cluster();
@@ -125,6 +174,15 @@ fn a_primary_that_is_cut_off_answers_only_until_its_lease_ends() {
     assert!(!c.wait_reply(read, Duration::from_secs(5)));
     c.heal();
     assert_eq!(reply(&mut c, read).data(0), "old");
+}
+
+#[test]
+fn names_that_are_too_long_are_not_kept() {
+    let (mut c, object, primary) = cluster();
+    let before = tell(&mut c, primary, &json!({"prefix": "cache status"}));
+    let read = ObjectOp { oid: "x".repeat(10_000).into(), ..object }.stat();
+    assert_eq!(ask(&mut c, read).result, -ENAMETOOLONG);
+    assert_eq!(tell(&mut c, primary, &json!({"prefix": "cache status"})), before);
 }
 
 #[test]
