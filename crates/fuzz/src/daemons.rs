@@ -197,10 +197,10 @@ impl Host {
                     },
                     Output::Read { token, coll, oid, off, len } => {
                         let result = self.store.read(coll, &oid, off, len);
-                        inputs.push_back(Input::ReadDone { token, result });
+                        inputs.push_back(Input::read_done(token, result));
                     }
                     Output::ScrubRead { token, read } => {
-                        inputs.push_back(Input::ReadDone { token, result: read.read_from(&self.store) });
+                        inputs.push_back(Input::read_done(token, read.read_from(&self.store)));
                     }
                     Output::Exit { .. } => self.failed = true,
                     _ => {}

@@ -369,7 +369,10 @@ impl MOSDOpReply {
         match (with_data.next(), with_data.next()) {
             (None, _) => DataSegment::default(),
             (Some(only), None) => only.outdata.clone(),
-            _ => DataSegment::concat(&self.ops.iter().flat_map(|o| o.outdata.parts().cloned()).collect::<Vec<_>>()),
+            _ => DataSegment::concat(
+                &self.ops.iter().flat_map(|o| o.outdata.parts().cloned()).collect::<Vec<_>>(),
+                &KnownCrcs::NONE,
+            ),
         }
     }
 }

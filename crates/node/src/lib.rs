@@ -27,7 +27,7 @@ use bytes::Bytes;
 use messages::Message;
 use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
 use types::options::Config;
-use types::{EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
+use types::{DataSegment, EntityAddr, EntityAddrVec, EntityName, GHObject, UTime};
 
 mod shard;
 mod timers;
@@ -167,7 +167,7 @@ pub enum Input {
     Committed(Token),
     ReadDone {
         token: Token,
-        result: Result<Option<Bytes>, ReadError>,
+        result: Result<Option<DataSegment>, ReadError>,
     },
     /// A command from the admin socket. Answer with [`Output::AdminReply`].
     Admin {
@@ -188,6 +188,13 @@ pub enum Input {
     StoreFailed {
         why: String,
     },
+}
+
+impl Input {
+    /// [`Self::ReadDone`] with data whose checksum is not known.
+    pub fn read_done(token: Token, result: Result<Option<Bytes>, ReadError>) -> Self {
+        Self::ReadDone { token, result: result.map(|data| data.map(DataSegment::from)) }
+    }
 }
 
 /// The files and sockets that a process has open.

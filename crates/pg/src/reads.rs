@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use node::Token;
 use os::{BLOCK, ReadError};
-use types::{EVersion, HObject, OsdOp, op};
+use types::{DataSegment, EVersion, HObject, OsdOp, op};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -46,7 +46,7 @@ impl Reads {
         &mut self,
         id: u64,
         token: Token,
-        result: Result<Option<Bytes>, ReadError>,
+        result: Result<Option<DataSegment>, ReadError>,
     ) -> Option<PendingRead> {
         let pending = self.ops.get_mut(&id)?;
         let range = pending.left.remove(&token)?;
@@ -81,11 +81,18 @@ impl Reads {
 
 impl Pg {
     /// Answers `PgOutput::Read`, `PgOutput::ScrubRead` and `PgOutput::Prefetch`.
-    pub fn read_done(&mut self, env: &mut Env, token: Token, result: Result<Option<Bytes>, ReadError>) {
+    pub fn read_done(&mut self, env: &mut Env, token: Token, result: Result<Option<DataSegment>, ReadError>) {
+        match self.pg.reads.by_token.remove(&token) {
+            Some(id) => self.client_read_done(env, id, token, result),
+            None => self.own_read_done(env, token, result.map(|data| data.map(|data| data.to_bytes()))),
+        }
+        self.run_ready(env);
+        self.finish(env);
+    }
+
+    fn own_read_done(&mut self, env: &mut Env, token: Token, result: Result<Option<Bytes>, ReadError>) {
         let pg = &mut self.pg;
-        if let Some(id) = pg.reads.by_token.remove(&token) {
-            self.client_read_done(env, id, token, result);
-        } else if self.role.ends_prefetch(pg, env, token) {
+        if self.role.ends_prefetch(pg, env, token) {
             // What waited for it is runnable again.
         } else if self.role.scrub_read_done(env, token, &result) {
             self.step_scrub(env);
@@ -96,8 +103,6 @@ impl Pg {
                 Role::Deleting(_) | Role::Failed => (),
             }
         }
-        self.run_ready(env);
-        self.finish(env);
     }
 
     /// Whether the result of a `PgOutput::Fetch` is still wanted.
@@ -117,7 +122,13 @@ impl Pg {
         self.finish(env);
     }
 
-    fn client_read_done(&mut self, env: &mut Env, id: u64, token: Token, result: Result<Option<Bytes>, ReadError>) {
+    fn client_read_done(
+        &mut self,
+        env: &mut Env,
+        id: u64,
+        token: Token,
+        result: Result<Option<DataSegment>, ReadError>,
+    ) {
         let pg = &mut self.pg;
         let Some(pending) = pg.reads.take_finished(id, token, result) else { return };
         let head = pending.op.head();

@@ -59,7 +59,7 @@ impl Pg {
             if !self.pg.was_unchanged(&op.head(), wanted.version) && !injected_bugs::has(Bug::OutdatedShardRead) {
                 return Served::Declined(request(op));
             }
-            op.prefetched.insert(ReadRange { soid: wanted.oid.hobj, off: wanted.off, len: wanted.len }, data);
+            op.prefetched.insert(ReadRange { soid: wanted.oid.hobj, off: wanted.off, len: wanted.len }, data.into());
         }
         match self.try_read(env, &op) {
             Some(Executed::Reply { reply, effects: None, read }) => {

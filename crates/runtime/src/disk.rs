@@ -8,7 +8,7 @@ use node::Token;
 use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
 use store::{ReadRequest, RingReads, Scattered, Scrubbed};
 use tokio::sync::mpsc;
-use types::GHObject;
+use types::{DataSegment, GHObject};
 
 /// An event from a disk.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub enum Completion {
     },
     ReadDone {
         token: Token,
-        result: Result<Option<Bytes>, ReadError>,
+        result: Result<Option<DataSegment>, ReadError>,
     },
 }
 
@@ -114,11 +114,11 @@ pub trait Disk {
 
 /// Reads from any thread.
 pub trait BulkRead: Send + Sync {
-    /// As [`ObjectRead::read`].
+    /// As [`ObjectRead::read`], with the checksum of the data if that is known.
     ///
     /// # Errors
     /// As [`ObjectRead::read`].
-    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError>;
+    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<DataSegment>, ReadError>;
 
     /// Reads for a deep scrub.
     ///
@@ -163,7 +163,7 @@ impl BulkRead for NoBulk {
         &self.0
     }
 
-    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<Bytes>, ReadError> {
+    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<DataSegment>, ReadError> {
         Ok(None)
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use node::Token;
 use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
 use store::{OpenError, Options, ReadRequest, Reader, RingReads, Scattered, Scrubbed, Store, StoreEvent};
-use types::GHObject;
+use types::{DataSegment, GHObject};
 
 use crate::disk::{BulkRead, CompletionQueue, Completions, Disk, completions};
 
@@ -130,8 +130,8 @@ impl Disk for StoreDisk {
 }
 
 impl BulkRead for Reader {
-    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
-        ObjectRead::read(self, coll, oid, off, len)
+    fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<DataSegment>, ReadError> {
+        self.read_segment(coll, oid, off, len)
     }
 
     fn scrub(&self, read: &ScrubRead) -> Result<Option<Scrubbed>, ReadError> {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use os::{Access, AccessKind, Coll, ReadError};
-use types::{GHObject, IntervalSet};
+use types::{DataSegment, GHObject, IntervalSet};
 
 use crate::alloc::{Phys, Run};
 use crate::buffers::ReadBuffer;
-use crate::crc::crc32c;
+use crate::crc::{crc32c, crc32c_of_blocks};
 use crate::device::DIRECT_READ;
 use crate::extent::Extent;
 use crate::freed::FreedMark;
@@ -82,8 +82,18 @@ pub fn copy_piece(piece: &Piece, first: Phys, buf: &mut [u8]) {
 /// In each message about data that does not match its checksum.
 pub const WRONG_CRC: &str = "crc32c is";
 
+/// The checksum of these blocks together, unless one is a hole or compressed.
+fn stored_crc(blocks: &[Block]) -> Option<u32> {
+    let crc_of = |block: &Block| if let Block::Plain { crc, .. } = block { Some(*crc) } else { None };
+    blocks.iter().all(|block| crc_of(block).is_some()).then(|| crc32c_of_blocks(blocks.iter().filter_map(crc_of)))
+}
+
 /// Checks the data of blocks that are not compressed.
 pub fn verify(blocks: &[Block], data: &[u8]) -> Result<(), (usize, String)> {
+    // Data that is in none of the processor's caches is summed three times as fast in one go.
+    if blocks.len() > 1 && stored_crc(blocks).is_some_and(|crc| crc == crc32c(data)) {
+        return Ok(());
+    }
     for (i, (block, bytes)) in blocks.iter().zip(data.as_chunks::<{ BLOCK as usize }>().0).enumerate() {
         let Block::Plain { phys, crc } = block else { continue };
         let got = crc32c(bytes);
@@ -141,6 +151,14 @@ impl Plan {
     pub fn cut(&self, whole: &Bytes) -> Bytes {
         let skip = (self.off % BLOCK) as usize;
         whole.slice(skip..skip + (self.end - self.off) as usize)
+    }
+
+    /// As [`Self::cut`], with the checksum that a message needs, if the stored ones give it.
+    fn cut_segment(&self, whole: &Bytes) -> DataSegment {
+        let data = self.cut(whole);
+        let crc = (data.len() == whole.len()).then(|| stored_crc(&self.blocks)).flatten();
+        // Ceph's variant does not invert the result.
+        DataSegment::received(data, crc.map(|crc| !crc))
     }
 
     fn bytes(&self) -> usize {
@@ -380,11 +398,17 @@ impl Shared {
         self.recently_freed.may_include(plan.mark, contiguous_runs(&plan.blocks).flat_map(gather::places))
     }
 
-    pub fn read_object(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
+    pub fn read_object(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        off: u64,
+        len: u64,
+    ) -> Result<Option<DataSegment>, ReadError> {
         let range = || std::iter::once((off, len));
         let plan = || self.plan_with(coll, oid, range(), &|state, key, wait| self.plan(state, key, off, len, wait));
         let error = |i: usize, why| self.io_error(coll, oid, (off / BLOCK + i as u64) * BLOCK, why);
-        Ok(self.read_planned(Source::Anywhere, &plan, &error)?.map(|(plan, whole)| plan.cut(&whole)))
+        Ok(self.read_planned(Source::Anywhere, &plan, &error)?.map(|(plan, whole)| plan.cut_segment(&whole)))
     }
 
     /// Reads the ranges of an [`os::ScrubRead`] from the disk itself. Returns their blocks, one range after the other.

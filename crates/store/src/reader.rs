@@ -11,7 +11,7 @@ use os::{
     ReadThrough, Residency, Statfs,
 };
 use sorted::SortedMap;
-use types::{GHObject, IntervalSet, PoolId};
+use types::{DataSegment, GHObject, IntervalSet, PoolId};
 
 use crate::key;
 use crate::kv::{Table, Wait};
@@ -30,6 +30,20 @@ impl Reader {
     /// or fails.
     pub fn try_read_now(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Option<Bytes>> {
         self.shared.try_read_object(coll, oid, off, len)
+    }
+
+    /// As [`ObjectRead::read`]. Large data of whole blocks comes with its checksum.
+    ///
+    /// # Errors
+    /// As [`ObjectRead::read`].
+    pub fn read_segment(
+        &self,
+        coll: Coll,
+        oid: &GHObject,
+        off: u64,
+        len: u64,
+    ) -> Result<Option<DataSegment>, ReadError> {
+        self.shared.read_object(coll, oid, off, len)
     }
 
     /// Reads from the disk what the store would otherwise wait for during these accesses. Transactions go on
@@ -111,7 +125,7 @@ impl ObjectRead for Reader {
     }
 
     fn read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Result<Option<Bytes>, ReadError> {
-        self.shared.read_object(coll, oid, off, len)
+        Ok(self.read_segment(coll, oid, off, len)?.map(|data| data.to_bytes()))
     }
 
     fn try_read(&self, coll: Coll, oid: &GHObject, off: u64, len: u64) -> Option<Result<Option<Bytes>, ReadError>> {

@@ -42,7 +42,7 @@ impl DataSegment {
     /// Less data is cheaper to copy and to sum again than to keep track of.
     pub const SHARED_MIN: usize = 32 << 10;
 
-    /// A segment that has arrived, with its `crc32c(u32::MAX, _)` if that was verified.
+    /// A segment that has arrived or was read, with its `crc32c(u32::MAX, _)` if that was verified.
     pub fn received(bytes: Bytes, crc: Option<u32>) -> Self {
         if bytes.len() < Self::SHARED_MIN {
             return bytes.into();
@@ -60,12 +60,17 @@ impl DataSegment {
         Self(Buffers::Shared(parts.into_iter().map(part).collect()))
     }
 
-    /// One part after the other. They are copied if they are small on average.
-    pub fn concat(parts: &[Bytes]) -> Self {
+    /// A single buffer, with its checksum if `known` has that.
+    pub fn of(bytes: Bytes, known: &KnownCrcs) -> Self {
+        if known.find(&bytes).is_some() { Self::join([bytes], known) } else { bytes.into() }
+    }
+
+    /// As [`Self::join`], but the parts are copied if they are small on average.
+    pub fn concat(parts: &[Bytes], known: &KnownCrcs) -> Self {
         if parts.iter().map(Bytes::len).sum::<usize>() <= parts.len() * Self::SHARED_MIN / 2 {
             return Bytes::from(parts.concat()).into();
         }
-        Self::join(parts.iter().cloned(), &KnownCrcs::NONE)
+        Self::join(parts.iter().cloned(), known)
     }
 
     pub fn parts(&self) -> impl Iterator<Item = &Bytes> {
@@ -207,7 +212,7 @@ mod tests {
     #[test]
     fn small_parts_are_copied_and_large_ones_shared() {
         for (parts, buffers) in [(vec!["a".into(), "b".into()], 1), (vec!["a".into(), large()], 2)] {
-            let all = DataSegment::concat(&parts);
+            let all = DataSegment::concat(&parts, &KnownCrcs::NONE);
             assert_eq!((all.parts().count(), all.to_bytes()), (buffers, Bytes::from(parts.concat())));
         }
     }

@@ -9,7 +9,7 @@ use denc::Encoder;
 use messages::OpResult;
 use types::errno::{EINVAL, ENOENT, MAX_ERRNO};
 use types::osd_op::{OpArgs, checksum_type};
-use types::{DataSegment, crc32c};
+use types::{DataSegment, KnownCrcs, crc32c};
 
 use super::exec::{Exec, Step, Stop, kib};
 use super::xxhash::{xxh32, xxh64};
@@ -42,7 +42,7 @@ impl Exec<'_, '_> {
         if !self.env.prefetched.is_empty()
             && let Some(data) = self.env.prefetched.get(&range())
         {
-            return self.check_length(off, len, data.len() as u64).map(|()| Some(data.clone()));
+            return self.check_length(off, len, data.len() as u64).map(|()| Some(data.to_bytes()));
         }
         if len <= SYNC_READ_MAX
             && let Some(read) = self.env.store.try_read(self.coll(), &self.goid, off, len)
@@ -52,6 +52,11 @@ impl Exec<'_, '_> {
         }
         self.wanted.push(range());
         Ok(None)
+    }
+
+    /// The checksum of the first range that was read for this vector; usually that is the only one.
+    fn known_crcs(&self) -> KnownCrcs {
+        self.env.prefetched.values().next().map_or(KnownCrcs::NONE, DataSegment::known_crcs)
     }
 
     /// ENOENT if earlier ops of the vector have created the object: the store does not have its data yet.
@@ -87,7 +92,7 @@ impl Exec<'_, '_> {
         length: u64,
         truncate_size: u64,
         truncate_seq: u32,
-    ) -> Step<(Bytes, OpArgs)> {
+    ) -> Step<(DataSegment, OpArgs)> {
         let size = self.size_seen(offset, length, truncate_size, truncate_seq);
         let wanted = if length == 0 { size } else { length };
         let len = wanted.min(size.saturating_sub(offset));
@@ -95,7 +100,7 @@ impl Exec<'_, '_> {
         self.stats.num_rd += 1;
         self.stats.num_rd_kb += kib(len);
         let length = data.len() as u64;
-        Ok((data, OpArgs::Extent { offset, length, truncate_size, truncate_seq }))
+        Ok((DataSegment::of(data, &self.known_crcs()), OpArgs::Extent { offset, length, truncate_size, truncate_seq }))
     }
 
     /// The size as the client sees it. It may know of a truncation that has not reached this OSD yet.
@@ -170,7 +175,7 @@ impl Exec<'_, '_> {
         e.put(&extents);
         e.u32(total as u32);
         pieces[0] = e.finish();
-        out.outdata = DataSegment::concat(&pieces);
+        out.outdata = DataSegment::concat(&pieces, &self.known_crcs());
         if let OpArgs::Extent { length, .. } = &mut out.op.args {
             *length = total as u64;
         }

@@ -221,8 +221,7 @@ impl<'a, 'e> Exec<'a, 'e> {
         let input = &osd_op.indata;
         match (osd_op.op, without_old_truncate(osd_op.args)) {
             (op::READ | op::SYNC_READ, OpArgs::Extent { offset, length, truncate_size, truncate_seq }) => {
-                let (data, args) = self.read_op(offset, length, truncate_size, truncate_seq)?;
-                (out.outdata, out.op.args) = (data.into(), args);
+                (out.outdata, out.op.args) = self.read_op(offset, length, truncate_size, truncate_seq)?;
                 Ok(Some(0))
             }
             (op::SPARSE_READ, OpArgs::Extent { offset, length, truncate_size, truncate_seq }) => {

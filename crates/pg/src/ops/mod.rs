@@ -13,11 +13,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use messages::MOSDOpReply;
 use node::{ConnId, Now, Peer};
 use os::{Coll, ObjectRead, Transaction};
-use types::{EVersion, Epoch, HObject, IntervalSet, LogEntry, ObjectStatSum, OsdReqId, PgPool, SpgId, Version};
+use types::{
+    DataSegment, EVersion, Epoch, HObject, IntervalSet, LogEntry, ObjectStatSum, OsdReqId, PgPool, SpgId, Version,
+};
 
 use crate::env::PgConfig;
 use crate::object::{ObjectContext, ObjectContexts};
@@ -159,7 +160,7 @@ pub struct ReadRange {
 }
 
 /// The data of such reads.
-pub type Prefetched = BTreeMap<ReadRange, Bytes>;
+pub type Prefetched = BTreeMap<ReadRange, DataSegment>;
 
 /// How much an op vector has read, for the statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -2,16 +2,16 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use bytes::Bytes;
 use node::{Input, Node, Token};
 use os::{ReadError, ScrubRead};
 use store::{ReadRequest, Scattered};
+use types::DataSegment;
 
 use super::{Driver, Internal};
 use crate::disk::{BulkRead, Completion, Disk};
 
 /// The data, and what of it is to be defragmented.
-type ReadResult = Result<(Option<Bytes>, Vec<Scattered>), ReadError>;
+type ReadResult = Result<(Option<DataSegment>, Vec<Scattered>), ReadError>;
 
 impl<N: Node, D: Disk> Driver<N, D> {
     pub(super) fn read(&mut self, request: ReadRequest) {
@@ -20,7 +20,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         }
         let ReadRequest { token, coll, oid, off, len } = &request;
         match self.disk.try_read_now(*coll, oid, *off, *len) {
-            Some(result) => self.shell.push(Input::ReadDone { token: Token(*token), result }),
+            Some(result) => self.shell.push(Input::read_done(Token(*token), result)),
             None => self.read_on_thread(request),
         }
     }
@@ -31,7 +31,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     pub(super) fn scrub_read(&self, token: Token, read: ScrubRead) {
         self.spawn_read(token, move |bulk| {
-            Ok(bulk.scrub(&read)?.map_or_else(Default::default, |found| (Some(found.data), found.scattered)))
+            Ok(bulk.scrub(&read)?.map_or_else(Default::default, |found| (Some(found.data.into()), found.scattered)))
         });
     }
 
@@ -54,7 +54,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         while let Some((request, data)) = self.disk.next_read() {
             match data {
                 Some(data) => {
-                    self.shell.push(Input::ReadDone { token: Token(request.token), result: Ok(Some(data)) });
+                    self.shell.push(Input::read_done(Token(request.token), Ok(Some(data))));
                     self.settle();
                 }
                 None => self.read_on_thread(request),

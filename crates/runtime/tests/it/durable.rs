@@ -20,7 +20,7 @@ fn counter(dir: &std::path::Path) -> Running {
                 match input {
                     Input::Start => out.push(Output::Read { token: Token(1), coll, oid, off: 0, len: 100 }),
                     Input::ReadDone { result, .. } => {
-                        let old = result.expect("a good disk").unwrap_or_default();
+                        let old = result.expect("a good disk").unwrap_or_default().to_bytes();
                         report.send(format!("read {:?}", &old[..])).unwrap();
                         let mut txn = Transaction::new();
                         if old.is_empty() {

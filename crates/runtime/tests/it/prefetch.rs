@@ -42,7 +42,7 @@ impl BulkRead for ColdDisk {
         self
     }
 
-    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<Bytes>, ReadError> {
+    fn read(&self, _: Coll, _: &GHObject, _: u64, _: u64) -> Result<Option<types::DataSegment>, ReadError> {
         unreachable!()
     }
 

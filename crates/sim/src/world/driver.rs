@@ -299,7 +299,7 @@ impl World {
                 Some(found.data)
             }),
         };
-        (Input::ReadDone { token: read.token, result }, scattered)
+        (Input::read_done(read.token, result), scattered)
     }
 
     fn schedule_prefetched(&mut self, host: HostId, id: PrefetchId) {

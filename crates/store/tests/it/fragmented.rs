@@ -67,6 +67,22 @@ fn reads_and_fsck_do_not_wait_for_the_disk_once_for_each_run() {
 }
 
 #[test]
+fn the_checksum_that_comes_with_a_read_is_that_of_its_data() {
+    for mode in [CompressionMode::None, CompressionMode::Force] {
+        let (disk, mut content) = fragmented(Place::Files, mode);
+        let store = open(&disk).unwrap();
+        // After a hole, and ending within a block.
+        content.resize(2 * SIZE + 100_000, 0);
+        write(&store, &mut content, 2 * SIZE, vec![5; 100_000]);
+        for (off, len) in [(0, SIZE), (BLOCK, 64 << 10), (1, 64 << 10), (0, 70_000), (BLOCK, SIZE), (2 * SIZE, 100_000)]
+        {
+            let data = store.reader().read_segment(pg(0), &object(0), off as u64, len as u64).unwrap().unwrap();
+            assert_eq!(data.crc32c(7), types::crc32c(7, &content[off..off + len]), "{len} bytes at {off}");
+        }
+    }
+}
+
+#[test]
 fn hundreds_of_runs_are_left_to_another_thread_even_if_they_are_in_memory() {
     let (disk, content) = fragmented(Place::Files, CompressionMode::None);
     let reader = open(&disk).unwrap().reader();

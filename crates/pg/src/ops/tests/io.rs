@@ -176,6 +176,16 @@ fn a_large_sparse_read_has_its_data_in_a_buffer_of_its_own() {
 }
 
 #[test]
+fn a_large_reply_takes_its_checksum_from_the_store() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![OsdOp::extent(op::WRITEFULL, 0, 200_000, vec![7_u8; 200_000])]), 0);
+    for code in [op::READ, op::SPARSE_READ] {
+        let reply = r.reply("o", vec![OsdOp::extent(code, 0, 200_000, "")]).expect("a reply");
+        assert!(!reply.ops[0].outdata.is_intact());
+    }
+}
+
+#[test]
 fn many_extents_close_together_are_read_at_once() {
     for (step, reads) in [(16 << 10, 1), (128 << 10, 0)] {
         let mut r = Rig::new();

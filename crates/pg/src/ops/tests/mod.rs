@@ -206,7 +206,9 @@ impl Rig {
                     assert!(prefetched.is_empty(), "one round of reads is enough");
                     for r in ranges {
                         let data = self.store.read(Coll::Pg(msg.pgid), &r.soid.clone().into(), r.off, r.len);
-                        prefetched.insert(r.clone(), data.expect("a read").unwrap_or_default());
+                        // A wrong checksum shows whether a reply uses it.
+                        let data = types::DataSegment::received(data.expect("a read").unwrap_or_default(), Some(0));
+                        prefetched.insert(r.clone(), data);
                         self.bulk_reads.push(r);
                     }
                 }

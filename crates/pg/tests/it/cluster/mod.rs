@@ -695,7 +695,7 @@ impl Cluster {
                 continue;
             }
             self.bytes_read += len;
-            self.with_pg(osd, |pg, env| pg.read_done(env, token, result));
+            self.with_pg(osd, |pg, env| pg.read_done(env, token, result.map(|data| data.map(Into::into))));
             any = true;
         }
         any
