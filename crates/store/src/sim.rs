@@ -677,3 +677,16 @@ impl SimDisk {
         locked(&self.faults).syncs
     }
 }
+
+#[cfg(test)]
+impl SimDisk {
+    /// The metadata of a raw disk, and the disk's free blocks.
+    pub(crate) fn raw_metadata(&self) -> (Arc<crate::raw::Segments>, crate::raw::SharedAllocator) {
+        let Layout::Raw(segments) = self.raw_devices().unwrap().0.layout else { panic!("it is a raw disk") };
+        let mut free = crate::alloc::Allocator::new(self.block.len() / crate::onode::BLOCK);
+        crate::raw::claim(&mut free, segments.reserved()).unwrap();
+        let free = crate::raw::SharedAllocator::new(free);
+        segments.share(free.clone());
+        (segments, free)
+    }
+}

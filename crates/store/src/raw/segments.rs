@@ -590,25 +590,14 @@ impl BlockDevice for Segments {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::device::Layout;
     use crate::sim::{CrashLoss, SimDisk};
-
-    /// The metadata of a raw disk, and the disk's free blocks.
-    fn opened(disk: &SimDisk) -> (Arc<Segments>, SharedAllocator) {
-        let Layout::Raw(segments) = disk.raw_devices().unwrap().0.layout else { panic!("it is a raw disk") };
-        let mut free = Allocator::new(disk.block.len() / BLOCK);
-        claim(&mut free, segments.reserved()).unwrap();
-        let free = SharedAllocator::new(free);
-        segments.share(free.clone());
-        (segments, free)
-    }
 
     #[test]
     fn a_sync_after_one_that_failed_writes_the_superblock_too() {
         let (end, data) = (4 << 20, [7; 100]);
         let failures = (0..).take_while(|ops| {
             let disk = SimDisk::raw(64 << 20, 1 << 20, &[]);
-            let (kv, free) = opened(&disk);
+            let (kv, free) = disk.raw_metadata();
             let (len, used) = (kv.len(), free.lock().used());
             let sync_twice = || {
                 disk.fail_after(Some(*ops));
@@ -620,7 +609,7 @@ mod tests {
             kv.write_at(end, &data).unwrap();
             let failed = sync_twice();
             let mut found = [0; 100];
-            opened(&disk.crash(CrashLoss::All, &mut |_| 0)).0.read_at(end, &mut found).unwrap();
+            disk.crash(CrashLoss::All, &mut |_| 0).raw_metadata().0.read_at(end, &mut found).unwrap();
             assert_eq!(found, data, "{ops} writes and syncs succeed");
             kv.set_len(len).unwrap();
             assert_eq!((sync_twice(), free.lock().used()), (failed, used));
@@ -636,19 +625,19 @@ mod tests {
         for (others, loses_power) in [(&[(Role::Db, 20 << 20)][..], false), (&[], true)] {
             let failures = (0..).take_while(|ops| {
                 let disk = SimDisk::raw(64 << 20, 1 << 20, others);
-                let kv = opened(&disk).0;
+                let kv = disk.raw_metadata().0;
                 kv.write_at(at, &[1; 100]).unwrap();
                 disk.fail_after(Some(*ops));
                 let failed = kv.sync().is_err();
                 disk.fail_after(None);
                 let disk = if loses_power { disk.crash(CrashLoss::All, &mut |_| 0) } else { disk };
-                let kv = opened(&disk).0;
+                let kv = disk.raw_metadata().0;
                 kv.write_at(at, &data).unwrap();
                 kv.sync().unwrap();
                 for bad_copy in [None].into_iter().chain(PLACES.map(Some).into_iter().filter(|_| loses_power)) {
                     let (disk, mut found) = (disk.crash(CrashLoss::All, &mut |_| 0), [0; 100]);
                     bad_copy.into_iter().for_each(|place| disk.block.make_page_unreadable(place / BLOCK));
-                    let read = opened(&disk).0.read_at(at, &mut found);
+                    let read = disk.raw_metadata().0.read_at(at, &mut found);
                     assert!(read.is_ok() && found == data, "{others:?}, {ops} steps, bad: {bad_copy:?}");
                 }
                 failed

@@ -8,6 +8,7 @@ use types::{GHObject, HObject};
 use super::*;
 use crate::Role;
 use crate::sim::SimDisk;
+use crate::tree::tests::Interrupted;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -24,12 +25,15 @@ fn new_disk(others: &[(Role, u64)]) -> SimDisk {
 fn open(disk: &SimDisk, free: u64) -> Store {
     let (devices, superblock) = disk.raw_devices().unwrap();
     let store = Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap();
-    let mut state = store.reader.shared.write_state();
-    let taken = superblock.size / BLOCK - state.alloc.lock().used() - free / BLOCK;
-    state.alloc.lock().set_promised(|_| taken);
-    state.unowned += taken;
-    drop(state);
+    leave_free(&store, free);
     store
+}
+
+fn leave_free(store: &Store, free: u64) {
+    let mut state = store.reader.shared.write_state();
+    let taken = store.size() / BLOCK - state.alloc.lock().used() - free / BLOCK;
+    state.alloc.lock().set_promised(|promised| promised + taken);
+    state.unowned += taken;
 }
 
 fn run(store: &Store, op: TxOp) {
@@ -43,8 +47,12 @@ fn object(n: u32) -> GHObject {
 
 /// Gives each of these objects an omap entry of 512 KiB that does not compress.
 fn set_rows(store: &Store, objects: std::ops::Range<u32>) {
+    set_rows_of(store, objects, 512 << 10);
+}
+
+fn set_rows_of(store: &Store, objects: std::ops::Range<u32>, bytes: usize) {
     let states = std::iter::successors(Some(1_u64), |n| Some(n.wrapping_mul(6_364_136_223_846_793_005) + 2));
-    let value: Bytes = states.take(512 << 10).map(|n| (n >> 40) as u8).collect();
+    let value: Bytes = states.take(bytes).map(|n| (n >> 40) as u8).collect();
     for oid in objects.map(object) {
         run(store, TxOp::OmapSet { coll: COLL, oid, keys: [("key".into(), value.clone())].into() });
     }
@@ -54,6 +62,40 @@ fn set_rows(store: &Store, objects: std::ops::Range<u32>) {
 fn maps_get_the_space_that_is_too_small_for_metadata_to_grow() {
     let data = vec![1; MIB as usize].into();
     run(&open(&new_disk(&[]), 4 * MIB), TxOp::Write { coll: COLL, oid: object(0), off: 0, data, fadvise: 0 });
+}
+
+#[test]
+fn a_map_may_take_the_space_into_which_a_merge_is_about_to_write() {
+    let (mut devices, superblock) = new_disk(&[]).raw_devices().unwrap();
+    let (map, osd) = (Bytes::from(vec![1; MIB as usize]), Arc::new(Mutex::new(None::<Arc<Store>>)));
+    let write = TxOp::Write { coll: COLL, oid: object(999), off: 0, data: map.clone(), fadvise: 0 };
+    let (kv, waiting, txn) = (devices.kv.clone(), osd.clone(), Transaction { ops: vec![write] });
+    let before_write = Box::new(move |end| {
+        if let Some(store) = waiting.lock().unwrap().take_if(|_| end > kv.allocated()) {
+            store.submit(0, &txn).unwrap();
+        }
+    });
+    devices.kv = Arc::new(Interrupted { below: devices.kv, before_write });
+    let store = Arc::new(Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap());
+    set_rows_of(&store, 0..80, 120 << 10);
+    store.committer.flush().unwrap();
+    // Metadata can grow by one step, but not after the map.
+    leave_free(&store, 16 * MIB + MIB / 2);
+    *osd.lock().unwrap() = Some(store.clone());
+    // While somebody reads, the merge cannot reuse the space of what it has copied.
+    let base = store.reader.shared.read_state().layers.base.clone();
+    let mut readers = Vec::new();
+    while osd.lock().unwrap().is_some() {
+        assert!(readers.len() < 10, "the metadata does not grow");
+        readers.push(base.range(Table::Omap, &[], &[0xff], kv::Wait::Yes).unwrap());
+        store.compact();
+        store.commit_step().unwrap();
+    }
+    drop(readers);
+    store.commit_step().unwrap();
+    store.committer.flush().unwrap();
+    assert!(store.read(COLL, &object(999), 0, MIB).unwrap() == Some(map));
+    assert!((0..80).all(|n| store.whole_omap(COLL, &object(n)).unwrap().len() == 1));
 }
 
 #[test]

@@ -71,7 +71,7 @@ impl Decode for Blob {
 }
 
 /// Which cells are in use.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Cells(Vec<bool>);
 
 impl Cells {

@@ -2,10 +2,12 @@
 //!
 //! What it replaces is free only after the commit, and that must not fail: the replay of the log would fail, too.
 
-use super::cells::CELL;
+use super::cells::{Blob, CELL};
+use super::unwritable;
 use super::usage::IMAGE_BYTES_MAX;
 use super::version::Version;
 use super::writer::Writer;
+use crate::kv::KvError;
 
 /// With less room, a merge would take what the next checkpoint needs.
 pub const MERGE_MIN: usize = 4 * CELL as usize;
@@ -27,6 +29,37 @@ impl Writer {
         let cells = (reserve / SEGMENTS_PER_RESERVE).max(GAP_MIN) / CELL;
         // The rest of the last cell is for the last row and the index.
         self.segment_bytes = self.segment_bytes.min((cells * CELL + CELL / 2) as usize);
+    }
+
+    /// Runs a step that ends with at most one commit, and starts it again if others have taken the space that it counted on.
+    ///
+    /// Nothing holds that space, and the OSD's maps may take nearly all of it at any time. Holding it would refuse them, and
+    /// unlike a merge they cannot wait.
+    pub fn retry_with_less_room<T>(&mut self, step: impl Fn(&mut Self) -> Result<T, KvError>) -> Result<T, KvError> {
+        loop {
+            let (len, room) = (self.storage.device().len(), self.storage.device().room_to_grow());
+            let (cells, retired, free) = (self.cells.clone(), self.retired.len(), self.free.len());
+            let progress = (self.manifest_growth, self.unmerged, self.is_merge_requested);
+            let result = step(self);
+            if !std::mem::take(&mut self.is_refused) {
+                return result;
+            }
+            // The manifest is the last blob, so no header refers to anything that the step has written.
+            self.cells = cells;
+            self.retired.truncate(retired);
+            self.free.truncate(free);
+            (self.manifest_growth, self.unmerged, self.is_merge_requested) = progress;
+            self.set_len(len).map_err(unwritable)?;
+            if self.storage.device().room_to_grow() >= room {
+                return result;
+            }
+        }
+    }
+
+    /// Whether the device cannot grow as far as this blob. A thin volume that is full refuses others too, which is a disk error.
+    pub fn is_out_of_reach(&self, blob: Blob) -> bool {
+        let device = self.storage.device();
+        device.room_to_grow().is_some_and(|room| blob.end().saturating_sub(device.len()) > room)
     }
 
     /// How much a merge may write. Half is left for the ends of gaps, and for what the commit writes.

@@ -8,6 +8,7 @@ use types::{GHObject, HObject, Uuid};
 use super::*;
 use crate::bitmap::{PAGE, PAGE_BYTES};
 use crate::onode::{Block, Chunk, chunk_key};
+use crate::raw::SharedAllocator;
 use crate::scratch;
 use crate::sim::{CrashLoss, SimDisk};
 use crate::superblock::Superblock;
@@ -353,27 +354,33 @@ impl BlockDevice for Contested {
     }
 }
 
+/// Fills a tree. Returns changes that begin a merge, or else drop all omaps, and the rows after them.
+fn before_much_work(base: &TreeBase, is_merge: bool) -> (Overlay, Model) {
+    let (mut rng, mut model) = (Rng(3), Model::new());
+    let mut overlay_of = |ids: std::ops::Range<u64>| {
+        let mut overlay = Overlay::default();
+        for id in ids.flat_map(|id| [id; 60]) {
+            let key: Vec<u8> = id.to_be_bytes().into_iter().chain((0..100).map(|_| rng.below(256) as u8)).collect();
+            overlay.set(Table::Omap, &key, Some(&[]));
+            model.insert((Table::Omap, key), Bytes::new());
+        }
+        overlay
+    };
+    (0..7).for_each(|run| base.apply(&overlay_of(10 * run..10 * run + 10), Mark::first()).unwrap());
+    // The eighth run of this size begins a merge.
+    let mut last = if is_merge { overlay_of(70..80) } else { Overlay::default() };
+    if !is_merge {
+        (0..70).for_each(|id| last.drop_numbered(Table::Omap, id));
+        model.clear();
+    }
+    (last, model)
+}
+
 #[test]
 fn merges_and_removals_end_early_if_data_takes_the_space_meanwhile() {
     for is_merge in [true, false] {
-        let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
-        let mut overlay_of = |ids: std::ops::Range<u64>| {
-            let mut overlay = Overlay::default();
-            for id in ids.flat_map(|id| [id; 60]) {
-                let key: Vec<u8> = id.to_be_bytes().into_iter().chain((0..100).map(|_| rng.below(256) as u8)).collect();
-                overlay.set(Table::Omap, &key, Some(&[]));
-                model.insert((Table::Omap, key), Bytes::new());
-            }
-            overlay
-        };
-        let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
-        (0..7).for_each(|run| base.apply(&overlay_of(10 * run..10 * run + 10), Mark::first()).unwrap());
-        // The eighth run of this size begins a merge.
-        let mut last = if is_merge { overlay_of(70..80) } else { Overlay::default() };
-        if !is_merge {
-            (0..70).for_each(|id| last.drop_numbered(Table::Omap, id));
-            model.clear();
-        }
+        let disk = SimDisk::new();
+        let (last, model) = before_much_work(&TreeBase::open(disk.kv.clone(), 10_000).unwrap(), is_merge);
         let len_before = disk.kv.len();
         let device = Contested { below: disk.kv.clone(), len_max: len_before + 24 * CELL, len_before };
         let base = TreeBase::open(Arc::new(device), 10_000).unwrap();
@@ -381,6 +388,108 @@ fn merges_and_removals_end_early_if_data_takes_the_space_meanwhile() {
         base.refresh().unwrap();
         assert!(rows(&base) == model, "merge: {is_merge}");
     }
+}
+
+/// A device on which a test can act as another thread, after the tree has decided on a write and before it is done.
+pub struct Interrupted {
+    pub below: Arc<dyn BlockDevice>,
+    /// Gets the end of the write.
+    pub before_write: Box<dyn Fn(u64) + Send + Sync>,
+}
+
+impl std::fmt::Debug for Interrupted {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.below.fmt(f)
+    }
+}
+
+impl BlockDevice for Interrupted {
+    fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.below.read_at(off, buf)
+    }
+
+    fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
+        (self.before_write)(off + data.len() as u64);
+        self.below.write_at(off, data)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.below.sync()
+    }
+
+    fn len(&self) -> u64 {
+        self.below.len()
+    }
+
+    fn allocated(&self) -> u64 {
+        self.below.allocated()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.below.set_len(len)
+    }
+
+    fn room_to_grow(&self) -> Option<u64> {
+        self.below.room_to_grow()
+    }
+}
+
+/// The tree of a raw disk, whose free blocks are all taken just before it first grows by more than so many cells.
+fn losing_space_after(disk: &SimDisk, cells: u64) -> (TreeBase, SharedAllocator) {
+    let (below, free) = disk.raw_metadata();
+    let (len_max, taker, is_taken) = (below.len() + cells * CELL, free.clone(), AtomicBool::new(false));
+    let before_write = Box::new(move |end| {
+        if end > len_max && !is_taken.swap(true, Ordering::Relaxed) {
+            let mut free = taker.lock();
+            let left = free.blocks() - free.used();
+            free.set_promised(|_| left);
+        }
+    });
+    (TreeBase::open(Arc::new(Interrupted { below, before_write }), 10_000).unwrap(), free)
+}
+
+#[test]
+fn a_checkpoint_does_with_less_if_the_space_is_taken_just_before_it_writes() {
+    for (is_merge, cells) in [(true, 25), (true, 40), (false, 5), (false, 20)] {
+        let disk = SimDisk::raw(64 << 20, 1 << 20, &[]);
+        let (last, model) = before_much_work(&losing_space_after(&disk, 1000).0, is_merge);
+        let (base, free) = losing_space_after(&disk, cells);
+        base.apply(&last, Mark::first()).unwrap();
+        base.refresh().unwrap();
+        assert!(free.lock().used_by_data() > 1, "the space was never taken");
+        assert!(rows(&base) == model, "merge: {is_merge}, {cells} cells");
+        // This would overwrite whatever the first attempt has wrongly left as free.
+        free.lock().set_promised(|_| 0);
+        compact(&base).unwrap();
+        assert!(rows(&base) == model, "merge: {is_merge}, {cells} cells");
+    }
+}
+
+fn compact(base: &TreeBase) -> Result<(), KvError> {
+    base.request_compaction();
+    while base.tidy(None)? {
+        base.refresh()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_compaction_that_loses_its_space_just_before_it_writes_survives_that_and_a_crash_at_any_step() {
+    let (prepared, mut rng, mut model) = (SimDisk::raw(64 << 20, 1 << 20, &[]), Rng(3), Model::new());
+    let base = losing_space_after(&prepared, 1000).0;
+    (0..3).for_each(|_| base.apply(&random_rows(&mut rng, &mut model, 20, 1000), Mark::first()).unwrap());
+    let failures = (0..).take_while(|ops| {
+        let disk = prepared.crash(CrashLoss::All, &mut |_| 0);
+        let (base, free) = losing_space_after(&disk, 6);
+        disk.fail_after(Some(*ops));
+        let result = compact(&base);
+        let after = losing_space_after(&disk.crash(CrashLoss::Random, &mut |n| rng.below(n)), 1000).0;
+        assert!(rows(&after) == model, "crash after {ops} writes");
+        assert!(!matches!(result, Err(KvError::Full(_))), "{result:?}");
+        assert!(result.is_err() || free.lock().used_by_data() > 1, "the space was never taken");
+        result.is_err()
+    });
+    assert!(failures.count() > 10);
 }
 
 /// A tree that cannot grow, and has this many gaps of so many cells.

@@ -40,6 +40,8 @@ pub struct Writer {
     pub segment_bytes: usize,
     /// What is kept back from data.
     pub reserve: u64,
+    /// The device has refused a blob for lack of space. Unlike a failed sync, that puts nothing else in doubt.
+    pub is_refused: bool,
     /// How much was written since the last sync.
     unsynced: usize,
     /// As of the last commit.
@@ -73,6 +75,7 @@ impl Writer {
             cells,
             segment_bytes: SEGMENT_BYTES,
             reserve: 0,
+            is_refused: false,
             unsynced: 0,
             durable,
             manifest,
@@ -112,7 +115,9 @@ impl Writer {
     pub fn write(&mut self, bytes: &[u8]) -> Result<Blob, KvError> {
         let blob = self.cells.alloc(bytes.len() as u64);
         for (at, part) in (u64::from(blob.cell) * CELL..).step_by(UNSYNCED_MAX).zip(bytes.chunks(UNSYNCED_MAX)) {
-            self.storage.device().write_at(at, part).map_err(unwritable)?;
+            let written = self.storage.device().write_at(at, part).map_err(unwritable);
+            self.is_refused = matches!(written, Err(KvError::Full(_))) && self.is_out_of_reach(blob);
+            written?;
             self.unsynced += part.len();
             if self.unsynced >= UNSYNCED_MAX {
                 self.unsynced = 0;
@@ -123,6 +128,10 @@ impl Writer {
     }
 
     pub fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
+        self.retry_with_less_room(|writer| writer.try_apply(changes, mark))
+    }
+
+    fn try_apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
         let mut next = Version { mark, ..Version::clone(&self.durable) };
         next.usage.add(changes);
         self.manifest_growth = next.usage.bytes_of_changes().saturating_sub(self.durable.usage.bytes_of_changes());
