@@ -261,7 +261,7 @@ impl Allocator {
     }
 
     /// Whether small writes should go into the gaps between used blocks, although that makes them slower.
-    fn fills_gaps(&self) -> bool {
+    pub fn fills_gaps(&self) -> bool {
         let is_file = self.data_end == self.blocks;
         let in_file = if is_file { GAPS_PER_USED * self.used() + GAPS_BESIDES } else { u64::MAX };
         let gaps = self.used.in_gaps();

@@ -298,6 +298,14 @@ impl SimDevice {
         locked(&self.inner).synced.pages.keys().copied().collect()
     }
 
+    /// Turns pages of zeros into holes, which read the same. Everything must be synced.
+    pub fn forget_pages_of_zeros(&self) {
+        let Inner { now, synced, .. } = &mut *locked(&self.inner);
+        for content in [now, synced] {
+            content.pages.retain(|_, page| *page != *ZEROS);
+        }
+    }
+
     /// Makes a page unreadable until it is overwritten (a latent sector error).
     pub fn make_page_unreadable(&self, page: u64) {
         locked(&self.inner).unreadable.insert(page);

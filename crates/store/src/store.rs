@@ -443,6 +443,11 @@ impl Store {
         self.reader.shared.size()
     }
 
+    /// Whether small writes now go into the gaps between used blocks. For tests that must reach that state.
+    pub fn fills_gaps(&self) -> bool {
+        self.reader.shared.read_state().alloc.lock().fills_gaps()
+    }
+
     pub fn uuid(&self) -> Uuid {
         self.uuid
     }

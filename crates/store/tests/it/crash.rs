@@ -21,6 +21,8 @@ struct Plan {
     place: Place,
     compresses: bool,
     discards: bool,
+    /// Each transaction must find the allocator filling gaps.
+    fills_gaps: bool,
     txns: Vec<Transaction>,
     commit: Vec<bool>,
     states: Vec<Vec<String>>,
@@ -35,31 +37,39 @@ impl Plan {
         Self::after(model, seed, place, len)
     }
 
-    /// On a raw device whose free space is gaps of 124 KiB, between the blocks of one object.
-    fn among_gaps(seed: u64, len: usize) -> Self {
-        let disk = SimDisk::raw(128 << 20, superblock().wal_ring, &[]);
+    /// On a disk with so many gaps of 252 KiB, between the blocks of one object, that small writes go there.
+    fn among_gaps(seed: u64, place: Place, len: usize) -> Self {
+        let (disk, gaps) = match place {
+            Place::Files => (SimDisk::new(), 1150),
+            _ => (SimDisk::raw(128 << 20, superblock().wal_ring, &[]), 400),
+        };
+        if !disk.is_raw() {
+            disk.block.set_len(512 << 20).unwrap();
+        }
         let (store, mut model) = (open(&disk).unwrap(), MemStore::new());
         let (coll, kept, removed) = (Coll::Meta, object(100), object(101));
         let write = |oid: &_, off, data| TxOp::Write { coll, oid: GHObject::clone(oid), off, data, fadvise: 0 };
         assert!(apply_both(&store, &mut model, 0, &first_txn()));
-        for n in 0..800 {
-            let (off, dest_off) = (n << 17, n << 12);
+        for n in 0..gaps {
+            let (off, dest_off, mut data) = (n << 18, n << 12, vec![0; 1 << 18]);
+            data[..4096].fill(n as u8 | 1);
+            model.apply(&Transaction { ops: vec![write(&kept, dest_off, data[..4096].to_vec().into())] }).unwrap();
             let share = TxOp::CloneRange { coll, oid: removed.clone(), dest: kept.clone(), off, len: 4096, dest_off };
-            let ops = vec![write(&removed, off, vec![n as u8; 1 << 17].into()), share];
-            store.submit(0, &Transaction { ops }).unwrap();
+            store.submit(0, &Transaction { ops: vec![write(&removed, off, data.into()), share] }).unwrap();
             store.commit_step().unwrap();
-            model.apply(&Transaction { ops: vec![write(&kept, dest_off, vec![n as u8; 4096].into())] }).unwrap();
         }
         store.submit(0, &Transaction { ops: vec![TxOp::Remove { coll, oid: removed }] }).unwrap();
         store.close().unwrap();
-        Self { prepared: Some(disk), ..Self::after(model, seed, Place::Raw, len) }
+        // Each crash would copy the list of them.
+        disk.block.forget_pages_of_zeros();
+        Self { prepared: Some(disk), fills_gaps: true, ..Self::after(model, seed, place, len) }
     }
 
     fn after(mut model: MemStore, seed: u64, place: Place, len: usize) -> Self {
         let mut rng = Rng(seed);
         let states = vec![contents(&model).unwrap()];
-        let (txns, commit, prepared) = Default::default();
-        let mut plan = Self { seed, place, compresses: false, discards: false, txns, commit, states, prepared };
+        let (compresses, discards, fills_gaps, txns, commit, prepared) = Default::default();
+        let mut plan = Self { seed, place, compresses, discards, fills_gaps, txns, commit, states, prepared };
         while plan.txns.len() < len {
             let txn = txn(&mut rng);
             if model.apply(&txn).is_ok() {
@@ -94,6 +104,7 @@ impl Plan {
             store.set_compression([(1, compression(self.seed))].into());
         }
         for (txn, commit) in self.txns.iter().zip(&self.commit).skip(from) {
+            assert!(store.fills_gaps() || !self.fills_gaps, "transaction {submitted} would not go into gaps");
             store.submit(submitted as u64, txn).expect("the model took it");
             submitted += 1;
             if !commit {
@@ -268,8 +279,16 @@ fn a_crash_of_raw_devices_at_any_step_loses_nothing_either() {
 }
 
 #[test]
+fn a_crash_at_any_step_loses_nothing_while_small_writes_fill_gaps() {
+    for (seed, place, lost) in [(82, Place::Raw, CrashLoss::Random), (83, Place::Files, CrashLoss::Suffix)] {
+        let steps = Plan::among_gaps(seed, place, 30).crash_everywhere(lost, None, 1).unwrap();
+        assert!(steps > 40, "only {steps} steps");
+    }
+}
+
+#[test]
 fn crashes_lose_nothing_while_small_writes_fill_gaps() {
-    let plan = Plan::among_gaps(81, 250);
+    let plan = Plan::among_gaps(81, Place::Raw, 250);
     for (lost, stride) in [(CrashLoss::Random, 19), (CrashLoss::All, 31)] {
         let steps = plan.crash_everywhere(lost, None, stride).unwrap();
         assert!(steps > 400, "only {steps} steps");

@@ -9,7 +9,7 @@ use os::{
     TxOp,
 };
 use store::sim::SimDisk;
-use store::{Geometry, Options, Reader, Role, Store, Superblock};
+use store::{BlockDevice, Geometry, Options, Reader, Role, Store, Superblock};
 use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid, op_flag};
 
 /// SplitMix64: small, seeded, the same everywhere.
@@ -102,7 +102,9 @@ pub fn open_with(disk: &SimDisk, options: Options) -> Result<Store, store::OpenE
 }
 
 fn parts(disk: &SimDisk) -> Result<(store::Devices, Superblock), store::OpenError> {
-    if disk.is_raw() { disk.raw_devices() } else { Ok((disk.devices(), superblock())) }
+    // A test that needs a larger store gives `block` that length, as `mkfs` does.
+    let size = superblock().size.max(disk.block.len());
+    if disk.is_raw() { disk.raw_devices() } else { Ok((disk.devices(), Superblock { size, ..superblock() })) }
 }
 
 /// A read of a deep scrub that defragments nothing.
