@@ -479,7 +479,17 @@ impl Shared {
             Layout::Raw(segments) if segments.segment_bytes() > reserve(self.size()) / 8 => KEPT_FOR_TOOLS,
             _ => reserve(self.size()) / 8,
         };
-        self.spare_blocks_keeping(state, kept)
+        self.spare_blocks_keeping(state, kept.max(self.kept_for_checkpoints(state)))
+    }
+
+    /// The free segments of the main device that the rows which wait for a checkpoint may need. Without them, no replay could
+    /// complete either. A transaction that is refused for this is tried again after that checkpoint.
+    fn kept_for_checkpoints(&self, state: &State) -> u64 {
+        let Layout::Raw(segments) = &self.devices.layout else { return 0 };
+        // Twice their size, as in `is_checkpoint_urgent`.
+        let needed = (2 * state.layers.checkpoint_bytes()).next_multiple_of(segments.segment_bytes());
+        let on_db = segments.room_keeping(u64::MAX);
+        needed.min(segments.room_keeping(0)).saturating_sub(on_db)
     }
 
     /// The same for spilled changes. They stay until a checkpoint has written them again as rows, which may be too large for

@@ -99,6 +99,32 @@ fn a_map_may_take_the_space_into_which_a_merge_is_about_to_write() {
 }
 
 #[test]
+fn a_map_does_not_take_the_space_of_rows_that_wait_for_a_checkpoint() {
+    let store = open(&new_disk(&[]), GIB);
+    let unused = store.reader.shared.read_state().layers.base.unused(0);
+    set_rows_of(&store, 0..1, (unused - MIB / 2) as usize);
+    store.committer.flush().unwrap();
+    // These rows need metadata to grow by one step, which it could not after the map.
+    leave_free(&store, 16 * MIB + MIB / 2);
+    set_rows_of(&store, 1000..1025, 30 << 10);
+    let write = TxOp::Write { coll: COLL, oid: object(999), off: 0, data: vec![1; MIB as usize].into(), fadvise: 0 };
+    let result = store.submit(0, &Transaction { ops: vec![write] });
+    store.commit_step().unwrap();
+    store.committer.flush().unwrap();
+    std::assert_matches!(result, Err(SubmitError::NoSpace { .. }));
+}
+
+#[test]
+fn maps_get_the_last_step_of_metadata_if_the_rows_that_wait_do_not_need_it() {
+    let store = open(&new_disk(&[]), 16 * MIB + MIB / 2);
+    set_rows_of(&store, 0..25, 30 << 10);
+    for n in 100..116 {
+        run(&store, TxOp::Write { coll: COLL, oid: object(n), off: 0, data: vec![1; MIB as usize].into(), fadvise: 0 });
+    }
+    store.close().unwrap();
+}
+
+#[test]
 fn an_idle_store_makes_no_checkpoint_while_much_space_is_left() {
     let makes_checkpoint = |free| {
         let store = open(&new_disk(&[]), free);
