@@ -140,16 +140,18 @@ fn option<'a>(common: &'a Common, name: &str) -> Option<&'a str> {
 }
 
 /// The threads of an OSD that serve clients beside its own. Each does what Ceph has two kinds of threads for.
-fn workers(common: &Common) -> Result<usize> {
+fn workers(options: &[(String, String)]) -> usize {
     const NAMES: [&str; 2] = ["osd_op_num_shards", "ms_async_op_threads"];
     const WORKERS_MAX: i64 = 64;
-    let (mut config, mut threads) = (options::Config::daemon(), 0);
-    for name in NAMES {
-        option(common, name).map_or(Ok(()), |value| config.set(name, value, options::Source::File))?;
-        threads = threads.max(config.i64(name));
+    let mut config = options::Config::daemon();
+    for (name, value) in options.iter().filter(|(name, _)| NAMES.contains(&name.as_str())) {
+        // Errors are reported where the command line and the file are read.
+        let _ = config.set(name, value, options::Source::File);
     }
-    anyhow::ensure!(threads <= WORKERS_MAX, "{} is {threads}, but an OSD has at most {WORKERS_MAX} shards", NAMES[0]);
-    Ok(if threads > 1 { threads as usize } else { 0 })
+    match NAMES.map(|name| config.i64(name)).into_iter().max() {
+        Some(threads @ 2..) => threads.min(WORKERS_MAX) as usize,
+        _ => 0,
+    }
 }
 
 /// Binds the daemon's ports. They cannot be changed, so a program that uses one of them must be stopped.
@@ -419,7 +421,7 @@ fn run_osd(dir: &ClusterDir, daemon: &Daemon, id: i32) -> Result<i32> {
         .map(|(rank, addr)| MonAddr { rank: rank as i64, addrs: (*addr).into() })
         .collect();
     let agent = net_agent(&endpoints, &common)?;
-    let workers = workers(&common)?;
+    let workers = workers(&common.options);
     let node = osd::Osd::new(osd::Setup {
         whoami: id,
         fsid: common.fsid,

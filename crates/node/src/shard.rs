@@ -4,7 +4,7 @@
 //! - A shard may be called at any time, also while its node handles an input or its outputs are performed.
 //! - `now` is from the node's clock, and was read after the request had arrived.
 //! - A request is not offered to a shard while an earlier one of its session for the same object may be on its way to the node.
-//! - One that waits for data goes to the node before any later one for that object does.
+//! - One that waits for data goes to the node before any later write to that object does.
 
 use std::fmt::Debug;
 

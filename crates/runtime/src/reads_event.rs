@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::unix::AsyncFd;
 
-/// Without a descriptor, it never happens.
+/// See the file's documentation.
 #[derive(Debug)]
 pub(crate) struct ReadsEvent(Option<AsyncFd<OwnedFd>>);
 
@@ -15,6 +15,11 @@ impl ReadsEvent {
     pub fn new(event: Option<OwnedFd>) -> Self {
         // SAFETY: the `AsyncFd` owns the descriptor, which is therefore open, and its own, until it is dropped.
         Self(event.and_then(|event| unsafe { AsyncFd::register(event) }.ok()))
+    }
+
+    /// Otherwise no reads may be started: nobody would notice their end.
+    pub fn is_watched(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Whether one has finished since the last call; otherwise the task is woken when one does.

@@ -170,11 +170,12 @@ impl WorkerThread {
         started: Instant,
     ) -> Self {
         let ring = store.new_ring();
+        let reads_event = ReadsEvent::new(ring.as_ref().and_then(|ring| ring.finished_event().ok()));
         Self {
             worker,
             store,
-            reads_event: ReadsEvent::new(ring.as_ref().and_then(|ring| ring.finished_event().ok())),
-            ring,
+            ring: ring.filter(|_| reads_event.is_watched()),
+            reads_event,
             sockets: SocketSet::new(Arc::default()),
             inbox,
             driver,

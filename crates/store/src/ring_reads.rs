@@ -126,6 +126,9 @@ impl RingReads {
 
     /// The blocks of a read that this can do: contiguous, not compressed, and all of them on the disk.
     fn plan(&self, request: &ReadRequest) -> Option<Plan> {
+        if request.len > BLOCKS_MAX as u64 * BLOCK {
+            return None;
+        }
         let state = self.shared.read_state();
         let key = state.key_in(request.coll, &request.oid)?;
         let plan = self.shared.plan(&state, &key, request.off, request.len, Wait::No).ok()??;

@@ -15,7 +15,7 @@ type ReadResult = Result<(Option<DataSegment>, Vec<Scattered>), ReadError>;
 
 impl<N: Node, D: Disk> Driver<N, D> {
     pub(super) fn read(&mut self, request: ReadRequest) {
-        if self.disk.start_read(&request) {
+        if self.reads_event.is_watched() && self.disk.start_read(&request) {
             return;
         }
         let ReadRequest { token, coll, oid, off, len } = &request;
