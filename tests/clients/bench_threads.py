@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""4 KiB random reads from one OSD, with one thread and with two. The two take turns.
+"""4 KiB random reads from one OSD, with one thread and with two shards. The two take turns.
 
     cargo build --release -p spirula -p cli --bins --example read_load
     bench_threads.py [--spirula BINARY] [--seconds 3] [--reps 10] [--in-flight 256]

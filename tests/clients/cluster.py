@@ -28,7 +28,7 @@ FAST = dict(
 
 
 def fast_options():
-    """THREADS in the environment is the number of threads that OSDs have for clients."""
+    """THREADS in the environment is the number of shards that OSDs have."""
     options = dict(FAST, osd_op_num_shards=os.environ.get('THREADS', 1))
     return [x for k, v in options.items() for x in ('--set', '%s=%s' % (k, v))]
 
