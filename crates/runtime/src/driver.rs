@@ -430,6 +430,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             Effect::Exit { code } => {
                 let until = self.started.elapsed() + SHUTDOWN_TIMEOUT;
                 self.exit.get_or_insert((code, until));
+                self.control.has_ended = true;
             }
         }
     }

@@ -25,6 +25,8 @@ pub(super) struct Control {
     commands: AdminQueue,
     unanswered: HashMap<u64, oneshot::Sender<String>>,
     last_id: u64,
+    /// The node has ended, and gets no more commands: `spirula start` would take an answer for a successful start.
+    pub has_ended: bool,
     signals: Vec<Signal>,
     _socket_file: Option<SocketFile>,
 }
@@ -44,14 +46,24 @@ impl Control {
             signals.push(signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?);
         }
         let notifier = Notifier::new(CONTROL, ready);
-        Ok(Self { notifier, commands, unanswered: HashMap::default(), last_id: 0, signals, _socket_file: socket_file })
+        Ok(Self {
+            notifier,
+            commands,
+            unanswered: HashMap::default(),
+            last_id: 0,
+            has_ended: false,
+            signals,
+            _socket_file: socket_file,
+        })
     }
 
     /// Passes on all that has arrived. Must be called whenever [`CONTROL`] is ready.
     pub fn take_inputs(&mut self, mut each: impl FnMut(Input)) {
         self.notifier.rearm();
         let cx = &mut self.notifier.context();
-        while let Poll::Ready(Some(AdminRequest { command, reply })) = self.commands.requests.poll_recv(cx) {
+        while !self.has_ended
+            && let Poll::Ready(Some(AdminRequest { command, reply })) = self.commands.requests.poll_recv(cx)
+        {
             self.last_id += 1;
             self.unanswered.insert(self.last_id, reply);
             each(Input::Admin { id: self.last_id, command });

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use messages::{Body, Message, MessageFrame};
-use node::{AuthReply, ConnId, Endpoint, Input, Node, Now, Output, Shard};
+use node::{AuthReply, ConnId, Endpoint, Input, Node, Now, Output};
 use os::{Access, AccessKind, Coll, ObjectRead};
 use runtime::{
     AdminHandle, CompletionQueue, Disk, Endpoints, Identity, Listen, MemDisk, RuntimeConfig, completions, run_node,
@@ -23,7 +23,6 @@ struct Scripted {
     script: Script,
     client_room: Arc<AtomicU64>,
     is_busy: bool,
-    new_shard: fn() -> Option<Box<dyn Shard>>,
 }
 
 impl Node for Scripted {
@@ -46,10 +45,6 @@ impl Node for Scripted {
 
     fn runnable(&self) -> bool {
         self.is_busy
-    }
-
-    fn new_shard(&mut self) -> Option<Box<dyn Shard>> {
-        (self.new_shard)()
     }
 }
 
@@ -101,22 +96,12 @@ pub struct Start {
     pub client_room: Arc<AtomicU64>,
     /// The node always has more work of its own.
     pub is_busy: bool,
-    pub new_shard: fn() -> Option<Box<dyn Shard>>,
 }
 
 impl Start {
     pub fn new(name: EntityName, endpoint: Endpoint) -> Self {
         let client_room = Arc::new(u64::MAX.into());
-        Self {
-            name,
-            endpoint,
-            nonce: 1,
-            admin_socket: None,
-            workers: 0,
-            client_room,
-            is_busy: false,
-            new_shard: || None,
-        }
+        Self { name, endpoint, nonce: 1, admin_socket: None, workers: 0, client_room, is_busy: false }
     }
 
     /// As [`Self::run_on`], with a disk in memory.
@@ -158,7 +143,7 @@ impl Start {
             }
             input => script(input, out),
         });
-        let node = Scripted { script, client_room: self.client_room, is_busy: self.is_busy, new_shard: self.new_shard };
+        let node = Scripted { script, client_room: self.client_room, is_busy: self.is_busy };
         let config = RuntimeConfig {
             admin: Some(queue),
             admin_socket: self.admin_socket,

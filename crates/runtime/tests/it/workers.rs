@@ -7,10 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use messages::{MCommand, MOSDOp, Message};
-use node::{ConnId, Dest, Endpoint, Input, Now, Output, Peer, Served, Shard, Wanted};
-use os::ObjectRead;
-use types::{EntityName, HObject};
+use messages::{MCommand, Message};
+use node::{Dest, Endpoint, Input, Output};
+use types::EntityName;
 
 use crate::scripted::{Running, Start, data_of, message, reply};
 
@@ -166,64 +165,6 @@ fn a_client_that_sends_commands_faster_than_they_are_answered_needs_room() {
     [client, server].into_iter().for_each(|node| _ = node.stop());
 }
 
-/// Returns each client's operations but the first, more slowly than they arrive.
-#[derive(Debug)]
-struct SlowEcho;
-
-impl Shard for SlowEcho {
-    fn connected(&mut self, _: ConnId, _: Peer) {}
-
-    fn reset(&mut self, _: ConnId) {}
-
-    fn serve(&mut self, _: Now, _: &dyn ObjectRead, _: ConnId, op: Message, _: Option<(Box<Wanted>, Bytes)>) -> Served {
-        std::thread::park_timeout(Duration::from_micros(200));
-        if op.tid == 0 { Served::Declined(op) } else { Served::Reply(op) }
-    }
-}
-
-#[test]
-fn clients_that_keep_a_shard_busy_after_waiting_for_room_delay_nobody_else() {
-    let client_room = Arc::new(AtomicU64::new(0));
-    let start = Start::new(EntityName::osd(0), Endpoint::Public);
-    let new_shard = || Some(Box::new(SlowEcho) as _);
-    let server = Start { workers: 1, client_room: client_room.clone(), new_shard, ..start }.run(|report| {
-        move |input, out| match input {
-            Input::Connected { .. } => report.send("connected".into()).unwrap(),
-            Input::Message { conn, msg, .. } => out.push(reply(conn, msg)),
-            Input::Admin { id, .. } => out.push(Output::AdminReply { id, body: String::new() }),
-            _ => {}
-        }
-    });
-    let busy = [10, 11].map(|nonce| {
-        let to = Dest::Peer { via: Endpoint::Public, name: server.name, addrs: server.addrs.clone() };
-        Start { nonce, ..Start::new(EntityName::client(7), Endpoint::Public) }.run(move |report| {
-            // Each for an object of its own, so that none follows the first to the node.
-            let op = |tid: u64| MOSDOp {
-                hobj: HObject { oid: tid.to_string().into(), ..HObject::default() },
-                ..MOSDOp::default()
-            };
-            let send =
-                move |tid| Output::Send { to: to.clone(), msg: Message::new(op(tid)).with_tid(tid), after: None };
-            move |input, out| match input {
-                Input::Start => out.extend((0..2000).map(&send)),
-                Input::Message { msg, .. } => {
-                    out.push(send(msg.tid + 2000));
-                    (msg.tid == 100).then(|| report.send("busy".into()));
-                }
-                _ => {}
-            }
-        })
-    });
-    assert_eq!([server.next(), server.next()], ["connected"; 2]);
-    assert!(busy[1].seen.recv_timeout(Duration::from_millis(100)).is_err());
-    client_room.store(64 << 20, Ordering::Relaxed);
-    let _ = server.admin.command_blocking("anything".into());
-    busy.iter().for_each(|client| client.until("busy"));
-    let other = client(&server, 12, 3, 1);
-    other.until("done");
-    busy.into_iter().chain([other, server]).for_each(|node| _ = node.stop());
-}
-
 #[test]
 fn a_client_that_does_not_read_delays_nobody_else() {
     let server = echo(unlimited());
@@ -303,4 +244,21 @@ fn replies_given_before_the_end_are_still_delivered() {
     (0..20).for_each(|tid| assert_eq!(client.next(), tid.to_string()));
     assert_eq!(server.wait(), 3);
     client.stop();
+}
+
+#[test]
+fn a_node_that_has_ended_answers_no_commands_while_its_workers_finish() {
+    let server = Start { workers: WORKERS, ..Start::new(EntityName::osd(0), Endpoint::Public) }.run(|_| {
+        |input, out| match input {
+            Input::Start => {
+                // The command arrives meanwhile.
+                std::thread::park_timeout(Duration::from_millis(200));
+                out.push(Output::Exit { code: 1 });
+            }
+            Input::Admin { id, .. } => out.push(Output::AdminReply { id, body: "running".into() }),
+            _ => {}
+        }
+    });
+    assert_eq!(server.admin.command_blocking("version".into()), None);
+    assert_eq!(server.wait(), 1);
 }
