@@ -106,11 +106,16 @@ def reads_on_shards_are_current_while_osds_die_and_pgs_split(t):
             process.start()
         for fault in (lambda: c.kill('osd.1'), lambda: c.start('osd.1'),
                       lambda: c.ask('osd', 'pool', 'set', 'p', 'pg_num', 8), c.wait_clean, stop.set):
-            for _ in range(20):
+            before, until = list(acknowledged), time.monotonic() + 2
+
+            def all_have_written():
                 evict(c)
-                time.sleep(0.1)
+                assert all(process.is_alive() for process in clients)
+                writes = [sum(acknowledged[me::CLIENTS]) - sum(before[me::CLIENTS]) for me in range(CLIENTS)]
+                return min(writes) >= 5 and time.monotonic() >= until
+
+            c.wait('five more writes of each client', all_have_written, poll=0.1)
             fault()
         for process in clients:
             process.join(60)
         assert [process.exitcode for process in clients] == [0] * CLIENTS
-        assert min(acknowledged) > 0
