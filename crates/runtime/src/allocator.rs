@@ -33,6 +33,12 @@ static HUGE_PAGES: OnceLock<HugePages> = OnceLock::new();
 /// From now on, [`Allocator`] uses huge pages, and caches small blocks for the calling thread, which leak if it exits.
 pub fn tune_allocator_for_osd() {
     thread_cache::enable();
+    // SAFETY: the block is only used for its address.
+    unsafe {
+        let block = mi_malloc(ALIGN);
+        huge_pages::allow_outside(block.cast());
+        mi_free(block);
+    }
     if let Some(pages) = HugePages::reserve() {
         let _ = HUGE_PAGES.set(pages);
     }

@@ -4,7 +4,7 @@
 //! and again: the kernel may have to move other memory to find one.
 //!
 //! Where the kernel has no huge pages, the region has ordinary ones, and still saves asking for new memory for each buffer.
-//! Nothing here allocates.
+//! [`HugePages`] never allocates.
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
@@ -32,6 +32,24 @@ struct Units {
     resident: u128,
     /// … and for each that was used since the last release.
     recent: u128,
+}
+
+/// Allows huge pages for this process, except in the mapping that contains `heap`. mimalloc keeps them out of its heap by turning
+/// them off for the whole process.
+pub fn allow_outside(heap: *const u8) {
+    let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else { return };
+    let Some(heap) = maps.lines().filter_map(mapping).find(|mapping| mapping.contains(&heap.addr())) else { return };
+    // SAFETY: neither call changes the contents of any memory.
+    unsafe {
+        libc::madvise(std::ptr::without_provenance_mut(heap.start), heap.len(), libc::MADV_NOHUGEPAGE);
+        libc::prctl(libc::PR_SET_THP_DISABLE, 0_usize, 0_usize, 0_usize, 0_usize);
+    }
+}
+
+/// The addresses in a line of `/proc/self/maps`.
+fn mapping(line: &str) -> Option<Range<usize>> {
+    let (start, end) = line.split_once(' ')?.0.split_once('-')?;
+    Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
 }
 
 impl HugePages {
@@ -127,6 +145,26 @@ impl Units {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Whether the kernel may use huge pages at this address.
+    fn is_eligible(at: *const u8) -> bool {
+        let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+        let mut lines = maps.lines().skip_while(|line| mapping(line).is_none_or(|range| !range.contains(&at.addr())));
+        lines.find_map(|line| line.strip_prefix("THPeligible:")).unwrap().trim() == "1"
+    }
+
+    #[test]
+    fn large_buffers_of_an_osd_get_huge_pages_and_its_heap_does_not() {
+        let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+        let has_huge_pages = setting.is_ok_and(|setting| !setting.contains("[never]"));
+        crate::allocator::tune_allocator_for_osd();
+        let are_eligible = [1 << 20, 100].map(|bytes| {
+            let layout = std::alloc::Layout::array::<u8>(bytes).unwrap();
+            // SAFETY: the layout is not empty.
+            is_eligible(unsafe { std::alloc::GlobalAlloc::alloc(&crate::allocator::Allocator, layout) })
+        });
+        assert_eq!(are_eligible, [has_huge_pages, false]);
+    }
 
     #[test]
     fn a_buffer_gets_the_first_place_that_a_plain_search_finds() {
