@@ -158,6 +158,10 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn unused(&self, _row_bytes: u64) -> u64 {
         0
     }
+    /// Whether a few small checkpoints fit if the device cannot grow beyond `len`, as of the last [`Self::refresh`].
+    fn has_room_within(&self, _len: u64) -> bool {
+        true
+    }
     /// Whether [`Self::set_usage`] would leave enough space for checkpoints.
     fn has_room_for_usage(&self, _used: &Bitmap) -> bool {
         true

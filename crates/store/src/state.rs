@@ -471,12 +471,18 @@ impl Shared {
     }
 
     /// The same for the OSD's own objects, such as maps. It cannot start without writing them, even if metadata has grown into
-    /// the reserve.
-    pub fn spare_blocks_for_osd(&self, state: &State) -> u64 {
+    /// the reserve. `wanted` is the number of blocks that are about to be taken.
+    pub fn spare_blocks_for_osd(&self, state: &State, wanted: u64) -> u64 {
         let kept = match &self.devices.layout {
             _ if self.options.uses_last_blocks => 0,
             // Less than a segment is of no use to metadata, and may be all that it has left.
-            Layout::Raw(segments) if segments.segment_bytes() > reserve(self.size()) / 8 => KEPT_FOR_TOOLS,
+            Layout::Raw(segments) if segments.segment_bytes() > reserve(self.size()) / 8 => {
+                let step = segments.segment_bytes();
+                // The transaction's own checkpoint must fit, or no replay could complete.
+                let fits = segments.room_keeping(wanted * BLOCK + KEPT_FOR_TOOLS) > 0
+                    || state.layers.base.has_room_within(self.devices.kv.len().next_multiple_of(step));
+                if fits { KEPT_FOR_TOOLS } else { step + KEPT_FOR_TOOLS }
+            }
             _ => reserve(self.size()) / 8,
         };
         self.spare_blocks_keeping(state, kept.max(self.kept_for_checkpoints(state)))

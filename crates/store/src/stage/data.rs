@@ -186,7 +186,7 @@ impl Stage<'_> {
 
     pub(super) fn alloc(&mut self, n: u64) -> Result<Vec<Run>> {
         let spare = match self.is_for_osd {
-            true => self.shared.spare_blocks_for_osd(self.state),
+            true => self.shared.spare_blocks_for_osd(self.state, n),
             false => self.shared.spare_blocks(self.state),
         };
         let no_space = SubmitError::NoSpace { wanted: n * BLOCK, left: spare * BLOCK };

@@ -115,12 +115,51 @@ fn a_map_does_not_take_the_space_of_rows_that_wait_for_a_checkpoint() {
 }
 
 #[test]
+fn maps_are_refused_before_their_own_checkpoint_has_no_space() {
+    // The first map would take the last step of metadata, or there is none.
+    for free in [16 * MIB + MIB / 2, 12 * MIB] {
+        let store = open(&new_disk(&[]), GIB);
+        let unused = store.reader.shared.read_state().layers.base.unused(0);
+        set_rows_of(&store, 0..1, (unused - MIB / 2) as usize);
+        store.committer.flush().unwrap();
+        leave_free(&store, free);
+        let is_refused = |n: &u32| {
+            let data = vec![1; MIB as usize].into();
+            let write = TxOp::Write { coll: COLL, oid: object(*n), off: 0, data, fadvise: 0 };
+            let result = store.submit(0, &Transaction { ops: vec![write] });
+            store.commit_step().unwrap();
+            store.committer.flush().unwrap();
+            matches!(result, Err(SubmitError::NoSpace { .. }))
+        };
+        // Each checkpoint takes a cell, and too few are left for a merge.
+        assert!((100..110).find(is_refused).is_some(), "{free} bytes are free");
+        store.close().unwrap();
+    }
+}
+
+#[test]
 fn maps_get_the_last_step_of_metadata_if_the_rows_that_wait_do_not_need_it() {
     let store = open(&new_disk(&[]), 16 * MIB + MIB / 2);
     set_rows_of(&store, 0..25, 30 << 10);
     for n in 100..116 {
         run(&store, TxOp::Write { coll: COLL, oid: object(n), off: 0, data: vec![1; MIB as usize].into(), fadvise: 0 });
     }
+    store.close().unwrap();
+}
+
+#[test]
+fn a_map_gets_back_the_step_that_a_merge_has_taken() {
+    let store = open(&new_disk(&[]), GIB);
+    set_rows_of(&store, 0..1, 5 << 20);
+    for first in [100, 200, 300, 400] {
+        store.committer.flush().unwrap();
+        set_rows_of(&store, first..first + 16, 120 << 10);
+    }
+    leave_free(&store, 16 * MIB + MIB / 2);
+    // All rows fit into 14 MiB, but the fourth run begins a merge that copies 4 MiB.
+    store.committer.flush().unwrap();
+    assert_eq!(store.reader.shared.devices.kv.allocated(), 32 * MIB, "the merge takes the last step");
+    run(&store, TxOp::Write { coll: COLL, oid: object(999), off: 0, data: vec![1; MIB as usize].into(), fadvise: 0 });
     store.close().unwrap();
 }
 

@@ -46,6 +46,7 @@ use denc::{DecodeError, Decoder, Encoder};
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
 use self::merge::Merge;
+use self::room::MERGE_MIN;
 use self::segment::{Reading, SEGMENT_BYTES, tree_key};
 use self::storage::Storage;
 use self::version::{Run, Version, View};
@@ -105,6 +106,15 @@ fn unwritable(e: io::Error) -> KvError {
 
 fn damaged(what: &str) -> KvError {
     KvError::Damaged(format!(" ({what})"))
+}
+
+/// The sizes of the spaces that these blobs leave between the headers and `len`.
+fn gaps_between(blobs: impl Iterator<Item = Blob>, len: u64) -> Vec<u64> {
+    let mut blobs: Vec<Blob> = blobs.collect();
+    blobs.sort_unstable_by_key(|blob| blob.cell);
+    let starts = std::iter::once(CELL).chain(blobs.iter().map(|blob| blob.end().next_multiple_of(CELL)));
+    let ends = blobs.iter().map(|blob| u64::from(blob.cell) * CELL).chain([len]);
+    starts.zip(ends).map(|(start, end)| end.saturating_sub(start)).collect()
 }
 
 /// The commit's number, and where its manifest is.
@@ -200,6 +210,7 @@ impl TreeBase {
         }
         let storage = Arc::new(Storage::new(device, index_bytes_max(cache_bytes)));
         version.read_long_keys(&storage);
+        version.manifest = manifest.map(|(blob, _)| blob);
         let durable = Arc::new(version);
         let visible = RwLock::new(Arc::new(View::of(durable.clone())));
         let writer = Writer::new(storage.clone(), cells, durable, manifest);
@@ -394,15 +405,21 @@ impl KvBase for TreeBase {
     }
 
     fn unused(&self, row_bytes: u64) -> u64 {
-        let mut blobs: Vec<Blob> = self.visible().version.blobs().collect();
-        blobs.sort_unstable_by_key(|blob| blob.cell);
         let device = self.storage.device();
-        let starts = std::iter::once(CELL).chain(blobs.iter().map(|blob| blob.end().next_multiple_of(CELL)));
-        let ends = blobs.iter().map(|blob| u64::from(blob.cell) * CELL).chain([device.allocated().max(device.len())]);
+        let gaps = gaps_between(self.visible().version.blobs(), device.allocated().max(device.len()));
         // Smaller gaps are left to merges. A row cannot be split, and may follow others in its segment.
-        let gaps = starts.zip(ends).map(|(start, end)| end.saturating_sub(start));
         let segment = self.segment_bytes.load(Ordering::Relaxed) as u64;
-        gaps.filter(|gap| *gap > segment + row_bytes).sum()
+        gaps.into_iter().filter(|gap| *gap > segment + row_bytes).sum()
+    }
+
+    fn has_room_within(&self, len: u64) -> bool {
+        let version = self.visible().version.clone();
+        let gaps = gaps_between(version.blobs().chain(version.manifest), len);
+        let manifest = version.manifest.map_or(0, |blob| blob.len.next_multiple_of(CELL));
+        // The run may take a cell of the same gap, and the manifest may grow by one.
+        let fits_manifest = gaps.iter().any(|gap| *gap >= manifest + 2 * CELL);
+        // With less, no merge would free the cell that each checkpoint takes.
+        fits_manifest && gaps.iter().sum::<u64>() >= manifest + 2 * MERGE_MIN as u64
     }
 
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {

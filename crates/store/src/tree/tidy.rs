@@ -110,9 +110,10 @@ impl Writer {
         let device = self.storage.device();
         // The OSD's maps need free blocks, however few that are beside all the metadata.
         let is_out_of_blocks = device.room_to_grow().is_some_and(|room| room < self.reserve / 4);
-        let usual = gain_min.max(device.len() / 16);
-        let gain_min = if is_out_of_blocks { usual.min(self.reserve / 4) } else { usual };
-        device.len().saturating_sub(end) > gain_min
+        // A raw device has given a whole step, however little of it a merge has used.
+        let frees_blocks = || device.allocated().max(device.len()).saturating_sub(end) > self.reserve / 4;
+        let gain = device.len().saturating_sub(end);
+        gain > gain_min.max(device.len() / 16) || is_out_of_blocks && gain > 0 && frees_blocks()
     }
 
     /// Copies the last blobs into gaps, as long as they fit. Returns whether the commit of `version` frees any.

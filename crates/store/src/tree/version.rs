@@ -124,6 +124,8 @@ pub struct Version {
     /// The beginnings of long keys that could not be read. Among keys that begin so, the bounds of slices are unknown. It is
     /// not stored.
     pub unreadable: Vec<Arc<[u8]>>,
+    /// Where its manifest is, for those who cannot wait for a commit. It is not stored.
+    pub manifest: Option<Blob>,
 }
 
 impl Version {

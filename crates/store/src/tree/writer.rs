@@ -311,6 +311,7 @@ impl Writer {
         self.storage.device().sync().map_err(unwritable)?;
         (self.unsynced, self.manifest_growth) = (0, 0);
         self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
+        version.manifest = Some(blob);
         self.durable = Arc::new(version);
         self.write_header()
     }
