@@ -5,7 +5,7 @@
 //! - receives and stores maps ([`map_updates`], [`maps`]), and advances its PGs to them ([`advance_map`]),
 //! - passes messages to PGs ([`dispatch`]) and performs their outputs ([`pgs`]),
 //! - lets other threads answer reads ([`shards`], [`shared_pgs`]),
-//! - limits what recovery uses ([`recovery`]),
+//! - limits what peering and recovery use ([`log_queue`], [`recovery`]),
 //! - monitors other OSDs ([`heartbeat`], [`pings`]),
 //! - reports to the monitors ([`mon_requests`]) and the manager ([`mgr_session`]).
 //!
@@ -36,6 +36,7 @@ mod forked_maps;
 mod fullness;
 mod heartbeat;
 mod inspect;
+mod log_queue;
 mod map_backlog;
 mod map_updates;
 mod maps;
@@ -211,6 +212,7 @@ pub struct Osd {
     // --- what PGs share
     slots: recovery::PgSlots,
     recovery: recovery::RecoveryQueue,
+    logs: log_queue::LogQueue,
     scrubs: ScrubSlots,
     snapsets: pg::DecodedSnapsets,
     space: pg::PeerSpace,
@@ -271,6 +273,7 @@ impl Osd {
             compactions: Vec::new(),
             slots: recovery::PgSlots::new(&cfg),
             recovery: recovery::RecoveryQueue::default(),
+            logs: log_queue::LogQueue::default(),
             scrubs: ScrubSlots::new(cfg.u64("osd_max_scrubs") as usize),
             snapsets: pg::DecodedSnapsets::default(),
             space: pg::PeerSpace::default(),
@@ -433,6 +436,7 @@ impl Node for Osd {
             self.retry_deferred(cx);
         }
         self.close_overflowed_sessions(cx);
+        self.send_queued_logs(cx);
         // Any input may have freed a slot.
         self.grant_slots(cx);
         self.share_requested_maps(cx);

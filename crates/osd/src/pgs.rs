@@ -138,6 +138,8 @@ impl Osd {
             PgOutput::Log { level, text } => cx.log(level, text),
             PgOutput::ClusterLog { level, text } => self.cluster_log.add(cx.now, level, text),
             PgOutput::LostWrites { osd, up_from, text } => self.cluster_log.lost_writes(cx.now, osd, up_from, text),
+            PgOutput::QueueLog { osd, bytes } => self.logs.push(osd, id, bytes),
+            PgOutput::LogStored { osd } => self.logs.release(osd, id),
             PgOutput::ReserveLocal { priority } => self.slots.local.request(id, priority),
             PgOutput::UpdateLocal { priority } => self.slots.local.update(id, priority),
             PgOutput::CancelLocal => self.slots.local.cancel(id),

@@ -15,6 +15,7 @@ use crate::lease::Readable;
 use crate::log_admission::TAKES_REFUSAL;
 use crate::missing::Missing;
 use crate::peering::Chosen;
+use crate::pg::Pg;
 use crate::primary::{Activation, Active, Catchup, Phase, Primary};
 use crate::reserve::{Forced, Stage};
 
@@ -40,6 +41,13 @@ fn restart_backfill(info: &mut PgInfo, ours: &PgInfo) {
     let held = info.stats.stats.sum.num_bytes.max(0);
     info.stats.stats = Default::default();
     info.stats.stats.sum.num_bytes = held;
+}
+
+impl Pg {
+    /// It is the turn of the log that [`PgOutput::QueueLog`] announced. Returns whether the member still needed it.
+    pub fn send_log(&mut self, env: &mut Env, osd: OsdId) -> bool {
+        self.as_primary(env, |primary, pg, env| primary.send_activation(pg, env, osd)).unwrap_or(false)
+    }
 }
 
 impl PgCopy {
@@ -163,24 +171,45 @@ impl Primary {
         if missing.is_empty() {
             info.last_complete = info.last_update;
         }
-        let told = Activation { how, with_past };
-        self.send_activation(pg, env, osd, &told);
         if let Some(active) = self.active() {
-            active.activating.insert(osd, told);
+            active.activating.insert(osd, Activation { how, with_past });
+        }
+        self.send_or_queue_activation(pg, env, osd);
+    }
+
+    /// What a member is told that has not confirmed its activation yet.
+    fn activation_of(&self, osd: OsdId) -> Option<&Activation> {
+        match &self.phase {
+            Phase::Active(a) => a.activating.get(&osd),
+            _ => None,
         }
     }
 
-    /// Sends, or resends, what activates a member. Nothing is written until all members are active, so a resent message
-    /// is the same as the first.
-    pub(crate) fn send_activation(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId, told: &Activation) {
-        let Some(theirs) = self.peers.info.get(&osd) else { return };
+    /// Sends, or resends, what activates a member, unless that has a large log, which waits for its turn.
+    pub(crate) fn send_or_queue_activation(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) {
+        let bytes = match self.activation_of(osd).map(|told| &told.how) {
+            None | Some(Catchup::UpToDate) => 0,
+            Some(Catchup::Backfill) => pg.log.message_bytes(pg.log.size()),
+            Some(Catchup::LogSince(version)) => pg.log.message_bytes(pg.log.after(*version).len()),
+        };
+        match bytes >= env.cfg.large_log_bytes {
+            true => env.out.push(PgOutput::QueueLog { osd, bytes }),
+            false => _ = self.send_activation(pg, env, osd),
+        }
+    }
+
+    /// Whether the member still needed it. Nothing is written until all members are active, so a late or resent message is the
+    /// same as an early one.
+    fn send_activation(&self, pg: &PgCopy, env: &mut Env, osd: OsdId) -> bool {
+        let Some((told, theirs)) = self.activation_of(osd).zip(self.peers.info.get(&osd)) else { return false };
         let (epoch, query_epoch) = (pg.map.epoch, pg.last_peering_reset);
         let lease = Some(pg.leases.lease());
         let (info, log) = match told.how {
             Catchup::UpToDate => {
                 let (spgid, info) = (pg.id, pg.info.clone());
                 let m = MOSDPGInfo2 { spgid, epoch_sent: epoch, min_epoch: epoch, info, lease, ..Default::default() };
-                return env.send_osd(osd, m);
+                env.send_osd(osd, m);
+                return true;
             }
             Catchup::Backfill => (theirs.clone(), pg.log.copy_up_to(env.cfg.max_pg_log_entries)),
             Catchup::LogSince(v) => (pg.info.clone(), pg.log.copy_after(v)),
@@ -188,6 +217,7 @@ impl Primary {
         let past_intervals = if told.with_past { pg.past.clone() } else { PastIntervals::default() };
         let m = MOSDPGLog { epoch, query_epoch, info, log, past_intervals, lease, ..MOSDPGLog::default() };
         env.send_osd(osd, Message::new(m).with_tid(TAKES_REFUSAL));
+        true
     }
 
     /// Finds out which copies have the objects that a member lacks (Ceph: the `missing_loc` part of `activate`).
@@ -260,6 +290,7 @@ impl Primary {
         if active.activated.insert(from) {
             active.activating.remove(&from);
             self.blocked_by.remove(&from);
+            env.out.push(PgOutput::LogStored { osd: from });
             self.check_all_activated(pg, env);
         }
     }

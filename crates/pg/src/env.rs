@@ -189,6 +189,16 @@ pub enum PgOutput {
         up_from: Epoch,
         text: String,
     },
+    /// A member is to get a log of about this size, which is too large to be sent by all PGs at once. `Pg::send_log` is to be
+    /// called when it is its turn. Asking twice is harmless.
+    QueueLog {
+        osd: OsdId,
+        bytes: usize,
+    },
+    /// A member has stored its activation, and the log that it may have got with it.
+    LogStored {
+        osd: OsdId,
+    },
     /// A slot of `osd_max_backfills` on this OSD; `Pg::local_reserved` follows when it is ours, and
     /// `Pg::local_preempted` if it is taken back.
     ReserveLocal {
@@ -251,6 +261,8 @@ pub struct PgConfig {
     /// By how many entries a log may grow while objects that were given up wait for recovery. That can take
     /// days. Not an option; tests lower it.
     pub pg_log_extra_max: usize,
+    /// From this size on, a log waits for its turn to be sent; see [`PgOutput::QueueLog`]. Not an option; tests lower it.
+    pub large_log_bytes: usize,
     pub pg_object_context_cache_count: usize,
     /// How many PGs this OSD holds; shares `target_pg_log_entries_per_osd` among them.
     pub pgs: usize,
@@ -326,6 +338,7 @@ impl PgConfig {
             pg_log_dups_tracked: count("osd_pg_log_dups_tracked"),
             busy_dups_factor: 5,
             pg_log_extra_max: 20_000,
+            large_log_bytes: 32 << 10,
             pg_object_context_cache_count: count("osd_pg_object_context_cache_count"),
             pgs,
             recovery_max_chunk: c.u64("osd_recovery_max_chunk").min(crate::ops::limits::RECOVERY_CHUNK_MAX),

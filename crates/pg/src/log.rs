@@ -328,6 +328,13 @@ impl PgLog {
         data
     }
 
+    /// About the size of a message with so many entries, and all dups.
+    pub fn message_bytes(&self, entries: usize) -> usize {
+        const ENTRY_BYTES: usize = 170;
+        const DUP_BYTES: usize = 60;
+        entries * (ENTRY_BYTES + self.mean_name_len()) + self.dups.len() * DUP_BYTES
+    }
+
     /// The newest `max` entries, with what identifies the requests of those before them
     /// (Ceph: `copy_up_to`).
     pub fn copy_up_to(&self, max: usize) -> PgLogData {

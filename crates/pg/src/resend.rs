@@ -114,15 +114,12 @@ impl Primary {
     }
 
     fn activate_again(&mut self, pg: &mut PgCopy, env: &mut Env, osd: OsdId) {
-        let Some(mut told) = self.active().and_then(|a| a.activating.remove(&osd)) else { return };
+        let Some(told) = self.active().and_then(|a| a.activating.get_mut(&osd)) else { return };
         if let Catchup::UpToDate = told.how {
             // Send a log without entries: a member that is active already confirms that as well.
             told.how = Catchup::LogSince(pg.info.last_update);
         }
-        self.send_activation(pg, env, osd, &told);
-        if let Some(active) = self.active() {
-            active.activating.insert(osd, told);
-        }
+        self.send_or_queue_activation(pg, env, osd);
     }
 
     /// What we wait for, and how many answers are missing.

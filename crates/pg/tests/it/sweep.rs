@@ -229,6 +229,9 @@ fn play_with(
     if rng.below(2) == 0 {
         c.cfg.recovery_max_chunk = 40;
     }
+    if seed.is_multiple_of(3) {
+        c.cfg.large_log_bytes = 1;
+    }
     c.map_by_map = rng.below(2) == 0;
     if short_log {
         shorten_logs(&mut c);

@@ -216,3 +216,35 @@ fn an_operation_that_hangs_is_shown_by_its_osd_and_by_the_clusters_health() {
     let health = c.command(&json!({"prefix": "health"}));
     assert!(!String::from_utf8_lossy(&health.data).contains("slow ops"), "{health:?}");
 }
+
+#[test]
+fn large_logs_reach_a_returning_osd_in_turns_although_it_fails_meanwhile() {
+    const PGS: u32 = 32;
+    let mut c = Cluster::new(3, &Plan { osds: 3, ..Plan::default() });
+    c.wait_up(3);
+    c.create_pool(PGS);
+    c.wait_clean();
+    c.kill_osd(2);
+    // 16 MiB of logs, but few objects to recover.
+    let pool = c.work.borrow().pools[0];
+    for n in 0..8000 {
+        let op = rados::ObjectOp::new(pool, format!("{:02000}", n % 400)).append("x".into());
+        let number = c.post(rados::Request::Op(Box::new(op)));
+        assert!(n % 100 != 99 || c.wait_reply(number, Duration::from_secs(60)));
+    }
+    let with_log = |c: &Cluster| {
+        let pgs = c.world.osd(c.osds[2]).into_iter().flat_map(|osd| osd.pgs());
+        pgs.filter(|pg| pg.log_bytes() > 0).count()
+    };
+    c.start_osd(2);
+    while with_log(&c) == 0 {
+        c.world.run_for(Duration::from_micros(50));
+    }
+    c.world.hang_disk(c.osds[2], Duration::from_millis(900));
+    c.world.run_for(Duration::from_millis(800));
+    assert!(with_log(&c) <= 22, "{} of {PGS} logs have arrived, though none was stored", with_log(&c));
+    c.world.lose_sessions(4);
+    c.kill_osd(2);
+    c.start_osd(2);
+    c.settle();
+}

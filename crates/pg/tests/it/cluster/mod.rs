@@ -74,6 +74,8 @@ pub struct Host {
     pub hang_at: Option<u64>,
     hanging: Vec<(Token, Read)>,
     recoveries: u32,
+    /// The members whose logs wait for their turn.
+    queued_logs: BTreeSet<OsdId>,
     /// How many slots for objects the PG holds.
     pub slots: i64,
     /// The store has only what was prefetched in memory.
@@ -456,6 +458,7 @@ impl Cluster {
                 }
                 PgOutput::UpThru { want } => self.want(Wanted::UpThru(osd, want)),
                 PgOutput::PgTemp { want, .. } => self.want(Wanted::PgTemp(want)),
+                PgOutput::QueueLog { osd: to, .. } => _ = host.queued_logs.insert(to),
                 PgOutput::ReserveLocal { .. } => self.with_pg(osd, Pg::local_reserved),
                 PgOutput::ReserveRemote { .. } => self.with_pg(osd, Pg::remote_reserved),
                 PgOutput::ReserveSnapTrim => self.with_pg(osd, Pg::snap_trim_reserved),
@@ -475,6 +478,7 @@ impl Cluster {
                 PgOutput::PgTempDone
                 | PgOutput::MergeOff
                 | PgOutput::Created
+                | PgOutput::LogStored { .. }
                 | PgOutput::CancelLocal
                 | PgOutput::UpdateLocal { .. }
                 | PgOutput::CancelRemote
@@ -561,7 +565,7 @@ impl Cluster {
     /// Every OSD does one thing, if there is any to do.
     pub fn step(&mut self) -> bool {
         let moved = self.take_maps() | self.deliver() | self.commit() | self.read() | self.copy();
-        moved | self.recover() | self.delete() | self.decide()
+        moved | self.send_logs() | self.recover() | self.delete() | self.decide()
     }
 
     /// Does one thing, depending on a random number.
@@ -570,7 +574,7 @@ impl Cluster {
             0 | 1 => self.take_maps(),
             2..=5 => self.deliver_any(choice / 10),
             6 | 7 => self.commit(),
-            8 => self.read() | self.recover() | self.copy(),
+            8 => self.read() | self.send_logs() | self.recover() | self.copy(),
             _ => self.decide() | self.delete(),
         };
     }
@@ -723,6 +727,13 @@ impl Cluster {
         host.reads.extend(host.hanging.pop());
     }
 
+    fn send_logs(&mut self) -> bool {
+        let due = self.hosts.iter_mut().filter_map(|(osd, host)| Some((*osd, host.queued_logs.pop_first()?)));
+        let due: Vec<_> = due.collect();
+        due.iter().for_each(|(osd, to)| self.with_pg(*osd, |pg, env| _ = pg.send_log(env, *to)));
+        !due.is_empty()
+    }
+
     fn recover(&mut self) -> bool {
         let mut any = false;
         for osd in self.hosts.keys().copied().collect::<Vec<_>>() {
@@ -802,6 +813,7 @@ impl Cluster {
         host.slots = 0;
         host.hanging.clear();
         host.recoveries = 0;
+        host.queued_logs.clear();
         self.net.retain(|(from, to, _)| *from != osd && *to != osd);
         self.stuck.retain(|(from, to, _)| *from != osd && *to != osd);
     }
@@ -953,6 +965,7 @@ impl Host {
             hang_at: None,
             hanging: Vec::new(),
             recoveries: 0,
+            queued_logs: BTreeSet::new(),
         }
     }
 }
