@@ -324,10 +324,14 @@ impl Primary {
         pg.requeue_for_activation();
     }
 
-    /// Sends the current history to all members.
+    /// Sends the current history to all members that are active. One that still waits for its log would take it for its
+    /// activation.
     pub(crate) fn share_info(&mut self, pg: &mut PgCopy, env: &mut Env) {
         pg.leases.refresh_history(env.now.mono, &mut pg.info.history);
         for osd in self.actingbackfill.iter().copied().filter(|o| *o != pg.whoami) {
+            if self.activation_of(osd).is_some() {
+                continue;
+            }
             if let Some(info) = self.peers.info.get_mut(&osd) {
                 info.last_epoch_started = pg.info.last_epoch_started;
                 info.last_interval_started = pg.info.last_interval_started;

@@ -262,6 +262,8 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         }
         // The log is trimmed as usual after objects were given up.
         ["no_log_extra"] => c.cfg.pg_log_extra_max = 0,
+        // Every log counts as large from now on.
+        ["logs_wait", on] => (c.cfg.large_log_bytes, c.logs_wait) = (1, *on == "on"),
         ["norecover", on] => {
             let on = *on == "on";
             c.next_map(|inc, map| inc.set_flags(map, types::osdmap_flag::NORECOVER, on));

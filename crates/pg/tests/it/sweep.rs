@@ -380,6 +380,9 @@ fn change_parts(seed: u64) {
     let mut rng = Rng::new(seed);
     let mut c = Cluster::new(3, 3, 1 + rng.below(2) as u8);
     c.cfg.recovery_max_chunk = [64, 1024][rng.below(2)];
+    if seed.is_multiple_of(3) {
+        c.cfg.large_log_bytes = 1;
+    }
     c.map_by_map = rng.below(2) == 0;
     c.settle();
     for i in 0..300 {

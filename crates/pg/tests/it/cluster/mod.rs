@@ -125,6 +125,8 @@ pub struct Cluster {
     pub mon: bool,
     /// Whether OSDs that missed several maps activate each of them instead of only the last one.
     pub map_by_map: bool,
+    /// Queued logs do not get their turn.
+    pub logs_wait: bool,
     /// How many objects a PG may start to recover at a time.
     pub recovery_slots: u32,
     wanted: Vec<Wanted>,
@@ -215,6 +217,7 @@ impl Cluster {
             news: SortedSet::new(),
             mon: true,
             map_by_map: false,
+            logs_wait: false,
             recovery_slots: 3,
             wanted: Vec::new(),
             log: Vec::new(),
@@ -728,6 +731,9 @@ impl Cluster {
     }
 
     fn send_logs(&mut self) -> bool {
+        if self.logs_wait {
+            return false;
+        }
         let due = self.hosts.iter_mut().filter_map(|(osd, host)| Some((*osd, host.queued_logs.pop_first()?)));
         let due: Vec<_> = due.collect();
         due.iter().for_each(|(osd, to)| self.with_pg(*osd, |pg, env| _ = pg.send_log(env, *to)));
