@@ -34,16 +34,23 @@ struct Units {
     recent: u128,
 }
 
-/// Allows huge pages for this process, except in the mapping that contains `heap`. mimalloc keeps them out of its heap by turning
-/// them off for the whole process.
+/// Allows huge pages for this process, but not for its heap, of which `heap` is an address. mimalloc turns them off for the whole
+/// process.
 pub fn allow_outside(heap: *const u8) {
+    /// Linux knows it since 6.18.
+    const EXCEPT_ADVISED: usize = 1 << 1;
+    // SAFETY: it changes no memory.
+    let disable =
+        |on: usize, flags: usize| unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, flags, 0_usize, 0_usize) };
+    if disable(1, EXCEPT_ADVISED) == 0 {
+        return;
+    }
+    // Older kernels may use them for everything. mimalloc's first mapping has room for a heap of 1 GiB.
     let Ok(maps) = std::fs::read_to_string("/proc/self/maps") else { return };
     let Some(heap) = maps.lines().filter_map(mapping).find(|mapping| mapping.contains(&heap.addr())) else { return };
-    // SAFETY: neither call changes the contents of any memory.
-    unsafe {
-        libc::madvise(std::ptr::without_provenance_mut(heap.start), heap.len(), libc::MADV_NOHUGEPAGE);
-        libc::prctl(libc::PR_SET_THP_DISABLE, 0_usize, 0_usize, 0_usize, 0_usize);
-    }
+    // SAFETY: the advice changes no contents.
+    unsafe { libc::madvise(std::ptr::without_provenance_mut(heap.start), heap.len(), libc::MADV_NOHUGEPAGE) };
+    disable(0, 0);
 }
 
 /// The addresses in a line of `/proc/self/maps`.
