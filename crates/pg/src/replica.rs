@@ -106,7 +106,7 @@ impl Replica {
             Body::MOSDPGScan(m) => self.on_scan(pg, env, from, *m),
             Body::MOSDPGBackfill(m) => self.on_backfill(pg, env, from, *m),
             Body::MOSDPGBackfillRemove(m) => self.on_backfill_remove(pg, from, m),
-            Body::MOSDRepOp(m) => self.on_repop(pg, env, from, tid, *m),
+            Body::MOSDRepOp(mut m) => self.on_repop(pg, env, from, tid, &mut m),
             Body::MOSDPGPush(m) => self.on_push(pg, env, from, tid, m),
             Body::MOSDPGPull(m) => self.on_pull(pg, env, from, m),
             Body::MOSDPGRecoveryDelete(m) => self.on_recovery_delete(pg, env, from, m),

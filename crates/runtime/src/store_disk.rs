@@ -10,6 +10,7 @@ use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRea
 use store::{OpenError, Options, ReadRequest, Reader, RingReads, Scattered, Scrubbed, Store, StoreEvent};
 use types::{DataSegment, GHObject};
 
+use crate::allocator;
 use crate::disk::{BulkRead, CompletionQueue, Completions, Disk, completions};
 
 /// A store in a folder, with its own threads for writing and syncing.
@@ -36,6 +37,8 @@ impl StoreDisk {
         let store = Store::open(dir, options, move |event| match event {
             // A token stands for all transactions before it.
             StoreEvent::Committed(tokens) => {
+                // This is the commit thread, which needs the same few blocks for each batch.
+                allocator::cache_small_blocks();
                 if let Some(token) = tokens.last() {
                     events.committed(Token(*token));
                 }

@@ -31,6 +31,8 @@ use crate::wal::{LogFile, Wal};
 const POLL: Duration = Duration::from_millis(5);
 /// The maximum size of a batch in bytes, unless a single record is larger.
 const BATCH_MAX: usize = 4 << 20;
+/// The same for one in [`Queue::spent`].
+const SPENT_MAX: usize = 64 << 10;
 
 /// The commit thread writes deferred data itself when this many times [`Options::deferred_bytes`](crate::Options) have
 /// piled up.
@@ -67,6 +69,8 @@ pub struct Queue {
     ended: bool,
     /// The last committed transaction. Its data is in place or in `deferred`.
     committed_txn: u64,
+    /// Small batches that were committed, without their data. The submitting thread frees them, and can use their memory again.
+    spent: Vec<Queued>,
 }
 
 /// Small data that is in the log but not yet in its final place.
@@ -192,6 +196,7 @@ impl Committer {
     pub fn release(&self) {
         let mut queue = locked(&self.queue);
         queue.ready = queue.items.len();
+        queue.spent.clear();
         // Notifying costs a system call.
         let wake = queue.ready > 0 && std::mem::take(&mut queue.asleep);
         drop(queue);
@@ -270,7 +275,7 @@ impl Committer {
     }
 
     /// Makes a batch durable and reports it at once. Returns the size of all deferred data.
-    fn commit(&self, batch: Vec<Queued>, report: &mut dyn FnMut(Committed)) -> Result<usize, String> {
+    fn commit(&self, mut batch: Vec<Queued>, report: &mut dyn FnMut(Committed)) -> Result<usize, String> {
         if batch.iter().any(|q| !q.direct.is_empty()) {
             let block = &*self.shared.devices.block;
             let end = batch.last().map_or(0, |q| q.data_end);
@@ -288,13 +293,17 @@ impl Committer {
         report(Committed { tokens: batch.iter().filter_map(|q| q.token).collect() });
         let bytes = {
             let mut deferred = locked(&self.deferred);
-            for piece in batch.into_iter().flat_map(|q| q.record.pieces) {
+            for piece in batch.iter_mut().flat_map(|q| q.record.pieces.drain(..)) {
                 deferred.bytes += piece.blocks as usize * BLOCK as usize;
                 deferred.pieces.push(piece);
             }
             deferred.bytes
         };
-        locked(&self.queue).committed_txn = last_txn;
+        let mut queue = locked(&self.queue);
+        queue.committed_txn = last_txn;
+        if queue.spent.is_empty() && body_len(&batch) <= SPENT_MAX {
+            queue.spent.append(&mut batch);
+        }
         Ok(bytes)
     }
 

@@ -370,11 +370,11 @@ impl Primary {
 
 impl Replica {
     /// A write from the primary.
-    pub(crate) fn on_repop(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, tid: u64, m: MOSDRepOp) {
+    pub(crate) fn on_repop(&mut self, pg: &mut PgCopy, env: &mut Env, from: OsdId, tid: u64, m: &mut MOSDRepOp) {
         if pg.is_stale(from, m.map_epoch) || !self.is_active() || from != pg.ua.acting_primary {
             return;
         }
-        let (mut txn, entries) = match pg.decode_repop(&m) {
+        let (mut txn, entries) = match pg.decode_repop(m) {
             Ok((_, entries)) if entries.last().is_some_and(|e| e.version <= pg.log.head) => {
                 // A resent write: it is in the log, and on disk once the last transaction is.
                 let epochs = (m.map_epoch, m.min_epoch);
@@ -388,7 +388,7 @@ impl Replica {
         };
         pg.leave_out_lost(env, &mut txn, |soid| self.is_on_its_way(pg, soid));
         pg.dirty.info |= pg.note_started();
-        pg.note_lost(&m, &entries);
+        pg.note_lost(m, &entries);
         let encoded = EncodedEntry::only_one(&entries, &m.log_entries);
         let first = entries.first().map(|e| e.version);
         for entry in entries {
@@ -400,7 +400,7 @@ impl Replica {
         }
         pg.show_missing();
         pg.dirty.info |= pg.info.stats.stats_invalid != m.pg_stats.stats_invalid;
-        pg.info.stats = m.pg_stats;
+        std::mem::swap(&mut pg.info.stats, &mut m.pg_stats);
         pg.last_update_ondisk = pg.last_update_ondisk.max(m.min_last_complete_ondisk);
         pg.trim_log(env, m.pg_trim_to.min(pg.info.last_update));
         pg.txn.append(txn);
