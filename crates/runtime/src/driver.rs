@@ -4,21 +4,21 @@
 //! - Effects are performed in order, all of them before the next input (crate `shell`).
 //! - Only [`Driver::wait`] waits, and the store for what was not prefetched. Objects are read only if that does not block.
 
-use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
+use mio::net::{TcpListener, TcpStream};
 use msgr::LinkError;
 use node::{Input, Node, Now};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
 use store::{ReadRequest, Scattered};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use types::error_chain;
 
 use crate::allocator;
+use crate::background::Background;
 use crate::clock;
 use crate::describe;
 use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
@@ -27,10 +27,9 @@ use crate::group_commit::GroupCommit;
 use crate::load::{CpuWatch, machine_load};
 use crate::log::NodeLog;
 use crate::net::Endpoints;
-use crate::reads_event::ReadsEvent;
+use crate::poller::{Inbox, Poller};
 use crate::run::RuntimeConfig;
-use crate::sockets::{Acceptor, Ready, SocketSet};
-use crate::wakeup::Wakeup;
+use crate::sockets::SocketSet;
 use crate::workers::Workers;
 
 mod control;
@@ -40,7 +39,6 @@ mod reads;
 
 use control::Control;
 use links::make_addresses;
-pub(crate) use prefetch::Pools;
 
 /// How often, and for how long, a node may continue by itself before sockets are served.
 const CONTINUE_MAX: usize = 64;
@@ -78,9 +76,10 @@ impl TimeSlice {
     }
 }
 
-/// Events from other tasks.
+/// Events from the background.
 enum Internal {
     Dialled { link: LinkId, stream: io::Result<TcpStream> },
+    AcceptAgain { address: usize },
     ReadDone(Completion, Vec<Scattered>),
     Prefetched(PrefetchId),
 }
@@ -89,15 +88,13 @@ pub(crate) struct Driver<N, D> {
     shell: Shell<N>,
     disk: D,
     bulk: Arc<dyn BulkRead>,
-    pools: Pools,
-    reads_event: ReadsEvent,
+    background: Background,
     /// One for each address, if the node listens there.
-    acceptors: Vec<Option<Acceptor>>,
+    listeners: Vec<Option<TcpListener>>,
     sockets: SocketSet,
     workers: Workers,
     node_log: NodeLog,
-    completions: CompletionQueue,
-    completed: Vec<Completion>,
+    completions: Inbox<Completion>,
     /// The size of the data submitted since the last [`Self::flush`].
     gathered_bytes: usize,
     /// A time slice has run out since then.
@@ -105,7 +102,7 @@ pub(crate) struct Driver<N, D> {
     group_commit: GroupCommit,
     cpu: CpuWatch,
     internal_tx: mpsc::UnboundedSender<Internal>,
-    internal: mpsc::UnboundedReceiver<Internal>,
+    internal: Inbox<Internal>,
     control: Control,
     /// The store has failed: nothing will be committed any more.
     store_failed: bool,
@@ -118,7 +115,6 @@ pub(crate) struct Driver<N, D> {
     release_at: Duration,
     files: FileWatch,
     exit: Option<(i32, Duration)>,
-    wakeup: Wakeup,
     ids: Vec<u64>,
     links: Vec<LinkId>,
 }
@@ -129,29 +125,29 @@ impl<N: Node, D: Disk> Driver<N, D> {
         endpoints: Endpoints,
         disk: D,
         completions: CompletionQueue,
-        pools: Pools,
         mut config: RuntimeConfig,
     ) -> anyhow::Result<Self> {
-        let ready = Arc::new(Ready::default());
-        let (addresses, acceptors) = make_addresses(endpoints, &config, &ready)?;
+        let background = Background::start(&config).context("cannot start the threads of the event loop")?;
+        let mut poller = Poller::new().context("cannot make the event loop")?;
+        poller.watch_reads(disk.reads_event());
+        let (addresses, listeners) = make_addresses(endpoints, &config, poller.registry())?;
         let (internal_tx, internal) = mpsc::unbounded_channel();
-        let control = Control::new(&mut config, &ready)?;
+        let (completions, internal) = (poller.inbox(completions.0), poller.inbox(internal));
+        let control = Control::new(&mut config, &background.tasks, poller.watch())?;
         let bulk = disk.bulk_reader();
         let mut shell = Shell::new(node, addresses, config.identity, config.limits);
         let started = Instant::now();
-        let workers = Workers::start((0..config.workers).map(|_| shell.hire()), &bulk, started)?;
+        let workers = Workers::start((0..config.workers).map(|_| shell.hire()), &bulk, started, &mut poller)?;
         Ok(Self {
             shell,
             bulk,
-            pools,
-            reads_event: ReadsEvent::new(disk.reads_event()),
+            background,
             disk,
-            acceptors,
-            sockets: SocketSet::new(ready),
+            listeners,
+            sockets: SocketSet::new(poller),
             workers,
             node_log: NodeLog::default(),
             completions,
-            completed: Vec::new(),
             gathered_bytes: 0,
             is_flush_due: false,
             group_commit: GroupCommit::new(),
@@ -166,24 +162,23 @@ impl<N: Node, D: Disk> Driver<N, D> {
             release_at: Duration::ZERO,
             files: FileWatch::default(),
             exit: None,
-            wakeup: Wakeup::default(),
             ids: Vec::new(),
             links: Vec::new(),
         })
     }
 
-    pub async fn run(mut self) -> anyhow::Result<i32> {
+    pub fn run(mut self) -> anyhow::Result<i32> {
         let mut gathered = 0;
         loop {
             let more = self.turn();
-            // Let tokio poll the sockets, and handle what it finds before committing and sending: each commit and each
+            // Poll the sockets again, and handle what has arrived before committing and sending: each commit and each
             // write to a socket costs as much as processing an operation.
             // Not while the node has work of its own left, since answers would wait for more of that.
             let gathers = gathered < GATHER_MAX && !self.has_gathered_enough() && !self.shell.node().runnable();
             if self.exit.is_none() && gathers {
                 gathered += 1;
-                tokio::task::yield_now().await;
-                if more || self.has_input() {
+                self.sockets.poll(Some(Duration::ZERO));
+                if more || self.sockets.has_input() {
                     continue;
                 }
             }
@@ -197,15 +192,8 @@ impl<N: Node, D: Disk> Driver<N, D> {
             }
             // Writing replies may have allowed a client to continue, and a failed write may have given the node work.
             let more = self.serve_waiting() || more || self.shell.node().runnable();
-            if more || self.shell.paused_sessions() > 0 || !self.wait().await {
-                tokio::task::yield_now().await;
-            }
+            self.wait(more || self.shell.paused_sessions() > 0);
         }
-    }
-
-    /// Whether there is input from sockets, workers or the disk.
-    fn has_input(&self) -> bool {
-        self.sockets.ready.any() || !self.completions.0.is_empty() || self.workers.reported() > 0
     }
 
     /// Whether storing and sending should begin now, because there is much data or it has waited long.
@@ -251,10 +239,15 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.settle();
         self.serve_workers();
         self.serve_sockets();
-        while let Ok(internal) = self.internal.try_recv() {
+        if self.control.take_inputs(|input| self.shell.push(input)) {
+            self.settle();
+        }
+        for internal in self.internal.take() {
             self.take_internal(internal);
         }
-        self.take_completions();
+        for done in self.completions.take() {
+            self.complete(done);
+        }
         self.take_reads();
         self.serve_timers();
         let (mut rounds, until) = (0, self.mono + CONTINUE_TIME_MAX);
@@ -268,8 +261,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     /// Handles what workers have reported. They get the answers to each batch at once, and send them during the next one.
     fn serve_workers(&mut self) {
-        for _ in 0..self.workers.reported() {
-            let Some((worker, reports)) = self.workers.next() else { break };
+        for (worker, reports) in self.workers.take_reports() {
             self.shell.receive(worker, reports);
             self.settle();
             self.pass_orders();
@@ -312,34 +304,17 @@ impl<N: Node, D: Disk> Driver<N, D> {
         now
     }
 
-    /// Waits for an event; returns `false` if there already was one.
-    async fn wait(&mut self) -> bool {
+    /// Polls the sockets. Unless there is `more` to do, it waits for an event or a deadline.
+    fn wait(&mut self, more: bool) {
+        if more {
+            return self.sockets.poll(Some(Duration::ZERO));
+        }
         let deadline = match self.exit {
             Some((_, until)) => Some(until),
             None => self.shell.next_deadline(),
         };
-        self.wakeup.set(self.started, deadline.into_iter().chain(self.group_commit.deadline()).min());
-        let mut waited = false;
-        poll_fn(|cx| {
-            let mut awake = self.sockets.ready.poll_any(cx).is_ready();
-            awake |= self.workers.poll(cx).is_ready();
-            if let Poll::Ready(1..) = self.completions.0.poll_recv_many(cx, &mut self.completed, 1024) {
-                awake = true;
-            }
-            while let Poll::Ready(Some(internal)) = self.internal.poll_recv(cx) {
-                self.take_internal(internal);
-                awake = true;
-            }
-            awake |= self.reads_event.poll(cx);
-            awake |= self.wakeup.poll(cx).is_ready();
-            if awake {
-                return Poll::Ready(());
-            }
-            waited = true;
-            Poll::Pending
-        })
-        .await;
-        waited
+        let deadline = deadline.into_iter().chain(self.group_commit.deadline()).min();
+        self.sockets.poll(deadline.map(|at| at.saturating_sub(self.started.elapsed())));
     }
 
     // ---- Inputs and effects --------------------------------------------------------------------
@@ -404,8 +379,8 @@ impl<N: Node, D: Disk> Driver<N, D> {
             Effect::Dial { link, addr } => self.dial(link, addr),
             Effect::Hangup { link, unsent } => self.sockets.hang_up(link, unsent),
             Effect::Lend { link, worker, lent } => {
-                if let Some(socket) = self.sockets.remove(link) {
-                    self.workers.serve(worker, link, socket.into_std(), lent);
+                if let Some(stream) = self.sockets.remove(link) {
+                    self.workers.serve(worker, link, stream, lent);
                 }
             }
             Effect::AdminReply { id, body } => self.control.reply(id, body),
@@ -438,9 +413,10 @@ impl<N: Node, D: Disk> Driver<N, D> {
     fn take_internal(&mut self, internal: Internal) {
         match internal {
             Internal::Dialled { link, stream } => self.dialled(link, stream),
+            Internal::AcceptAgain { address } => self.accept(address),
             Internal::ReadDone(done, scattered) => {
                 scattered.iter().for_each(|blocks| self.disk.defragment(blocks));
-                self.completed.push(done);
+                self.complete(done);
             }
             Internal::Prefetched(id) => {
                 self.shell.prefetched(id);
@@ -449,24 +425,17 @@ impl<N: Node, D: Disk> Driver<N, D> {
         }
     }
 
-    fn take_completions(&mut self) {
-        while let Ok(done) = self.completions.0.try_recv() {
-            self.completed.push(done);
-        }
-        let mut completed = std::mem::take(&mut self.completed);
-        for done in completed.drain(..) {
-            match done {
-                Completion::Committed(_) | Completion::Failed { .. } if self.store_failed => {}
-                Completion::Committed(upto) => self.shell.committed(self.mono, upto),
-                Completion::Failed { why } => {
-                    self.store_failed = true;
-                    self.shell.push(Input::StoreFailed { why });
-                }
-                Completion::ReadDone { token, result } => self.shell.push(Input::ReadDone { token, result }),
+    fn complete(&mut self, done: Completion) {
+        match done {
+            Completion::Committed(_) | Completion::Failed { .. } if self.store_failed => {}
+            Completion::Committed(upto) => self.shell.committed(self.mono, upto),
+            Completion::Failed { why } => {
+                self.store_failed = true;
+                self.shell.push(Input::StoreFailed { why });
             }
-            self.settle();
+            Completion::ReadDone { token, result } => self.shell.push(Input::ReadDone { token, result }),
         }
-        self.completed = completed;
+        self.settle();
     }
 
     fn serve_timers(&mut self) {

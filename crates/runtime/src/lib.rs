@@ -6,6 +6,7 @@
 //!   become durable.
 //! - `driver`: the event loop. One thread owns the node, its sockets and its messengers, and never blocks. Disks are
 //!   read by other threads, so that heartbeats are answered however slow the disk is.
+//! - `background`: threads for what the event loop cannot wait for, or seldom needs.
 //! - `workers`: optional threads for the sockets of clients.
 //! - [`AdminHandle`]: commands from within the process or from the admin socket.
 //! - [`Allocator`]: where the program's memory comes from.
@@ -19,6 +20,7 @@
 
 mod admin;
 mod allocator;
+mod background;
 mod clock;
 mod describe;
 mod disk;
@@ -30,12 +32,11 @@ mod local_time;
 mod log;
 mod log_queue;
 mod net;
-mod reads_event;
+mod poller;
 mod run;
 mod sockets;
 mod stdio;
 mod store_disk;
-mod wakeup;
 mod workers;
 
 pub use admin::{AdminHandle, AdminQueue};

@@ -1,16 +1,15 @@
-//! Runs a node: configuration, and the event loop around the driver.
+//! Runs a node, and says how.
 
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
 use node::Node;
 use shell::{Identity, Limits};
 use types::EntityName;
 
 use crate::admin::AdminQueue;
 use crate::disk::{CompletionQueue, Disk};
-use crate::driver::{Driver, Pools};
+use crate::driver::Driver;
 use crate::net::Endpoints;
 
 /// How to run a node.
@@ -70,38 +69,13 @@ pub fn entropy() -> std::io::Result<[u8; 32]> {
 /// Runs a node on this thread until it outputs [`node::Output::Exit`]; returns its exit code.
 ///
 /// # Errors
-/// If the admin socket, a listener or a signal handler cannot be set up.
-pub fn run_node<N: Node + Send + 'static, D: Disk + Send + 'static>(
+/// If a thread, the admin socket, a listener or a signal handler cannot be set up.
+pub fn run_node<N: Node, D: Disk>(
     node: N,
     endpoints: Endpoints,
     disk: D,
     completions: CompletionQueue,
     config: RuntimeConfig,
 ) -> anyhow::Result<i32> {
-    let with_threads = |name: &str, count: usize| {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.max_blocking_threads(count.max(1)).thread_name(name);
-        builder
-    };
-    let runtime =
-        with_threads("disk-read", config.read_threads).enable_all().build().context("cannot make the event loop")?;
-    // Only its threads are used. A prefetch holds up a whole connection, so it must not queue behind reads of data, which may
-    // be on a much slower disk.
-    let prefetch =
-        with_threads("prefetch", config.read_threads).build().context("cannot make the threads for prefetching")?;
-    let compression = with_threads("compress", config.compression_threads)
-        .build()
-        .context("cannot make the threads for compression")?;
-    let pools = Pools { prefetch: prefetch.handle().clone(), compression: compression.handle().clone() };
-    // Waking a spawned task needs no system call, unlike the task given to `block_on`. It is unconstrained because it
-    // polls many sockets, and tokio's budget per task would cut turns short.
-    let task = runtime.spawn(tokio::task::unconstrained(async move {
-        Driver::new(node, endpoints, disk, completions, pools, config)?.run().await
-    }));
-    let code = runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
-    // Do not wait for reads that hang in a failing disk.
-    runtime.shutdown_background();
-    prefetch.shutdown_background();
-    compression.shutdown_background();
-    code
+    Driver::new(node, endpoints, disk, completions, config)?.run()
 }

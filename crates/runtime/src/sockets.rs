@@ -1,221 +1,171 @@
-//! Sockets that report when they are ready.
+//! The connected sockets of an event loop, and which of them are ready.
 //!
-//! One task polls all sockets. Each has its own waker, which adds the socket to a list and wakes the task. So a turn of
-//! the event loop only handles the sockets that are ready.
+//! The kernel reports a socket only when it becomes ready. So each counts as ready until a call has shown that it is not, and a
+//! turn of the loop only handles those that are.
 
-use std::future::Future;
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Wake, Waker};
+#![allow(unsafe_code, reason = "reading into memory that is not initialised has no safe interface")]
+
+use std::io::{self, IoSlice, Write as _};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use foldhash::HashMap;
+use mio::net::TcpStream;
+use mio::{Interest, Token};
 use msgr::{LinkError, TxQueue};
 use shell::{LinkId, Sockets, Step};
-use tokio::io::{AsyncReadExt, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use socket2::SockRef;
 
-/// The numbers of ready sockets, and the task to wake.
-#[derive(Debug, Default)]
-pub(crate) struct Ready(Mutex<ReadyInner>);
-
-#[derive(Debug, Default)]
-struct ReadyInner {
-    list: Vec<u64>,
-    task: Option<Waker>,
-}
-
-impl Ready {
-    fn push(&self, id: u64) {
-        let mut inner = self.0.lock().expect("nobody panics with the list");
-        inner.list.push(id);
-        if let Some(task) = inner.task.take() {
-            task.wake();
-        }
-    }
-
-    /// Moves the list to `into`.
-    pub fn take(&self, into: &mut Vec<u64>) {
-        let mut inner = self.0.lock().expect("nobody panics with the list");
-        into.append(&mut inner.list);
-    }
-
-    pub fn any(&self) -> bool {
-        !self.0.lock().expect("nobody panics with the list").list.is_empty()
-    }
-
-    /// Ready if any socket is; otherwise the task is woken when one is.
-    pub fn poll_any(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut inner = self.0.lock().expect("nobody panics with the list");
-        if !inner.list.is_empty() {
-            return Poll::Ready(());
-        }
-        match &mut inner.task {
-            Some(task) => task.clone_from(cx.waker()),
-            None => inner.task = Some(cx.waker().clone()),
-        }
-        Poll::Pending
-    }
-}
+use crate::poller::Poller;
 
 #[derive(Debug)]
-struct SocketWaker {
-    id: u64,
-    queued: AtomicBool,
-    ready: Arc<Ready>,
-}
-
-impl Wake for SocketWaker {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        if !self.queued.swap(true, Ordering::AcqRel) {
-            self.ready.push(self.id);
-        }
-    }
-}
-
-/// Adds a socket to the list of ready ones, at most once until it is rearmed.
-#[derive(Debug)]
-pub(crate) struct Notifier {
-    shared: Arc<SocketWaker>,
-    waker: Waker,
-}
-
-impl Notifier {
-    /// Notifies at once, so that the socket is polled for the first time.
-    pub fn new(id: u64, ready: &Arc<Ready>) -> Self {
-        let shared = Arc::new(SocketWaker { id, queued: AtomicBool::new(false), ready: ready.clone() });
-        let waker = Waker::from(shared.clone());
-        waker.wake_by_ref();
-        Self { shared, waker }
-    }
-
-    /// For polling something that should notify when it becomes ready.
-    pub fn context(&self) -> Context<'_> {
-        Context::from_waker(&self.waker)
-    }
-
-    /// The socket was taken from the list: the next event adds it again.
-    pub fn rearm(&self) {
-        self.shared.queued.store(false, Ordering::Release);
-    }
-
-    /// Adds the socket again, since there is more to do than one turn allows.
-    pub fn notify(&self) {
-        self.waker.wake_by_ref();
-    }
-
-    /// Adds the socket again after a delay.
-    pub fn notify_after(&self, pause: Duration) {
-        let waker = self.waker.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep(pause).await;
-            waker.wake();
-        });
-    }
-}
-
-/// A connected socket.
-#[derive(Debug)]
-pub(crate) struct Socket {
+struct Socket {
     stream: TcpStream,
-    pub notifier: Notifier,
+    is_readable: bool,
+    is_writable: bool,
+    /// The peer has closed it, or it has failed. That is reported only once, perhaps while there is still data to read.
+    has_ended: bool,
+    /// It is in [`SocketSet::ready`].
+    is_listed: bool,
 }
 
 /// The maximum number of chunks in a vectored write.
 const SLICES: usize = 64;
 
 impl Socket {
-    pub fn new(stream: TcpStream, notifier: Notifier) -> Self {
-        Self { stream, notifier }
-    }
-
-    /// For another thread.
-    pub fn into_std(self) -> io::Result<std::net::TcpStream> {
-        self.stream.into_std()
-    }
-
-    /// Reads once. `Ok(None)`: there is no data, and the notifier reports when there is.
-    pub fn read(&mut self, buf: &mut BytesMut) -> io::Result<Option<usize>> {
-        let mut cx = self.notifier.context();
-        let read = std::pin::pin!(self.stream.read_buf(buf));
-        match read.poll(&mut cx) {
-            Poll::Ready(n) => n.map(Some),
-            Poll::Pending => Ok(None),
+    /// Reads once. `Ok(None)`: there is no data, and the socket becomes ready when there is.
+    fn read(&mut self, buf: &mut BytesMut) -> io::Result<Option<usize>> {
+        if !self.is_readable {
+            return Ok(None);
+        }
+        buf.reserve(1);
+        let room = buf.capacity() - buf.len();
+        match SockRef::from(&self.stream).recv(buf.spare_capacity_mut()) {
+            Ok(n) => {
+                // SAFETY: the kernel has initialised so many bytes of the spare capacity.
+                unsafe { buf.set_len(buf.len() + n) };
+                // A short read has taken all data, which saves a call that would find none.
+                self.is_readable = n == room || self.has_ended;
+                Ok(Some(n))
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.is_readable = false;
+                Ok(None)
+            }
+            Err(error) => Err(error),
         }
     }
 
-    /// Writes as much as the socket accepts. `Ok(false)`: there is more to write, and the notifier reports when that is
-    /// possible.
-    pub fn write(&mut self, tx: &mut TxQueue) -> io::Result<bool> {
-        let mut cx = self.notifier.context();
-        while !tx.is_empty() {
+    /// Writes as much as the socket accepts. If something is left, the socket becomes ready when it accepts more.
+    fn write(&mut self, tx: &mut TxQueue) -> io::Result<()> {
+        while self.is_writable && !tx.is_empty() {
             let mut slices = [IoSlice::new(&[]); SLICES];
             let n = tx.slices(&mut slices);
-            match Pin::new(&mut self.stream).poll_write_vectored(&mut cx, &slices[..n]) {
-                Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(Ok(n)) => tx.advance(n),
-                Poll::Ready(Err(error)) => return Err(error),
-                Poll::Pending => return Ok(false),
+            match self.stream.write_vectored(&slices[..n]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(n) => tx.advance(n),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_writable = false,
+                Err(error) => return Err(error),
             }
         }
-        Ok(true)
+        Ok(())
     }
 }
 
 /// How much a socket may read per turn.
 pub(crate) const READ_BUDGET: usize = 1 << 20;
 
-/// The connected sockets of one thread.
+/// See the file's documentation.
 #[derive(Debug)]
 pub(crate) struct SocketSet {
+    pub poller: Poller,
     sockets: HashMap<LinkId, Socket>,
-    pub ready: Arc<Ready>,
+    /// The tokens of ready sockets, and of other descriptors that were registered with the poller.
+    ready: Vec<u64>,
 }
 
 impl SocketSet {
-    pub fn new(ready: Arc<Ready>) -> Self {
-        Self { sockets: HashMap::default(), ready }
+    pub fn new(poller: Poller) -> Self {
+        Self { poller, sockets: HashMap::default(), ready: Vec::new() }
     }
 
     pub fn links(&self) -> impl Iterator<Item = LinkId> {
         self.sockets.keys().copied()
     }
 
-    pub fn add(&mut self, link: LinkId, stream: TcpStream) {
-        self.sockets.insert(link, Socket::new(stream, Notifier::new(link.0, &self.ready)));
+    /// Serves a socket, which must be in non-blocking mode. If `stream` is an error, the link is lost.
+    pub fn add(&mut self, served: &mut impl Sockets, now: Duration, link: LinkId, stream: io::Result<TcpStream>) {
+        let register = |mut stream: TcpStream| {
+            let interest = Interest::READABLE | Interest::WRITABLE;
+            self.poller.registry().register(&mut stream, Token(link.0 as usize), interest).map(|()| stream)
+        };
+        match stream.and_then(register) {
+            Ok(stream) => {
+                let socket =
+                    Socket { stream, is_readable: false, is_writable: true, has_ended: false, is_listed: false };
+                self.sockets.insert(link, socket);
+                self.serve_again(link);
+            }
+            Err(error) => served.link_lost(now, link, link_error(&error)),
+        }
     }
 
-    pub fn remove(&mut self, link: LinkId) -> Option<Socket> {
-        self.sockets.remove(&link)
+    /// Gives up a socket, so that another thread can serve it.
+    pub fn remove(&mut self, link: LinkId) -> Option<io::Result<TcpStream>> {
+        let Socket { mut stream, .. } = self.sockets.remove(&link)?;
+        Some(self.poller.registry().deregister(&mut stream).map(|()| stream))
     }
 
     /// Writes as much of `unsent` as the socket accepts, and closes it.
     pub fn hang_up(&mut self, link: LinkId, mut unsent: TxQueue) {
-        if let Some(mut socket) = self.sockets.remove(&link) {
+        if let Some(socket) = self.sockets.get_mut(&link) {
             // Fails if the peer has disconnected, which may be why the connection is closed.
             let _ = socket.write(&mut unsent);
+            self.remove(link);
         }
     }
 
-    /// A socket was taken from [`Self::ready`]; `false` if it does not exist any more. Writes what was left, since the
+    /// Finds out which sockets are ready. If there is no input, it waits for some, at most for `timeout`.
+    pub fn poll(&mut self, timeout: Option<Duration>) {
+        let timeout = if self.ready.is_empty() { timeout } else { Some(Duration::ZERO) };
+        self.poller.poll(timeout, |event| {
+            let id = event.token().0 as u64;
+            let is_listed = self.sockets.get_mut(&LinkId(id)).is_some_and(|socket| {
+                socket.has_ended |= event.is_read_closed() || event.is_error();
+                socket.is_readable |= event.is_readable() || socket.has_ended;
+                socket.is_writable |= event.is_writable() || event.is_write_closed() || event.is_error();
+                std::mem::replace(&mut socket.is_listed, true)
+            });
+            if !is_listed {
+                self.ready.push(id);
+            }
+        });
+    }
+
+    /// Whether a socket is ready, or the poller [is woken](Poller::is_woken).
+    pub fn has_input(&self) -> bool {
+        !self.ready.is_empty() || self.poller.is_woken()
+    }
+
+    /// Moves the tokens of what is ready to `into`.
+    pub fn take_ready(&mut self, into: &mut Vec<u64>) {
+        into.append(&mut self.ready);
+    }
+
+    /// A socket was [taken](Self::take_ready); `false` if it does not exist any more. Writes what was left, since the
     /// socket may have become writable.
     pub fn woke(&mut self, served: &mut impl Sockets, now: Duration, link: LinkId) -> bool {
-        let Some(socket) = self.sockets.get(&link) else { return false };
-        socket.notifier.rearm();
+        let Some(socket) = self.sockets.get_mut(&link) else { return false };
+        socket.is_listed = false;
         self.write(served, now, link);
         true
     }
 
-    /// Adds a socket to [`Self::ready`], since it was not read to the end.
-    pub fn serve_again(&self, link: LinkId) {
-        self.sockets.get(&link).inspect(|socket| socket.notifier.notify());
+    /// Counts a socket as ready, since it was not read to the end.
+    pub fn serve_again(&mut self, link: LinkId) {
+        if self.sockets.get_mut(&link).is_some_and(|socket| !std::mem::replace(&mut socket.is_listed, true)) {
+            self.ready.push(link.0);
+        }
     }
 
     /// Reads from a socket until a frame was handled. `false` if there is nothing more to do for now, as far as flow
@@ -229,7 +179,7 @@ impl SocketSet {
             }
             let Some(socket) = self.sockets.get_mut(&link) else { return false };
             if *budget == 0 {
-                socket.notifier.notify();
+                self.serve_again(link);
                 return false;
             }
             let Some(buf) = served.recv_buf(link) else { return false };
@@ -252,7 +202,7 @@ impl SocketSet {
         let Some(socket) = self.sockets.get_mut(&link) else { return true };
         let Some(tx) = served.transmit(link) else { return true };
         match socket.write(tx) {
-            Ok(_) => {
+            Ok(()) => {
                 served.wrote(now, link);
                 true
             }
@@ -264,7 +214,7 @@ impl SocketSet {
     }
 
     fn lost(&mut self, served: &mut impl Sockets, now: Duration, link: LinkId, error: LinkError) {
-        self.sockets.remove(&link);
+        self.remove(link);
         served.link_lost(now, link, error);
     }
 }
@@ -277,24 +227,99 @@ pub(crate) fn link_error(error: &io::Error) -> LinkError {
     }
 }
 
-/// A listening socket.
-#[derive(Debug)]
-pub(crate) struct Acceptor {
-    listener: TcpListener,
-    pub notifier: Notifier,
-}
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::net;
 
-impl Acceptor {
-    pub fn new(listener: TcpListener, notifier: Notifier) -> Self {
-        Self { listener, notifier }
+    use super::*;
+
+    const LINK: LinkId = LinkId(7);
+    const NOW: Duration = Duration::ZERO;
+
+    /// Keeps all that arrives, and offers little space for each read.
+    #[derive(Default)]
+    struct Served {
+        buf: BytesMut,
+        received: Vec<u8>,
+        tx: TxQueue,
+        is_lost: bool,
     }
 
-    /// Accepts a connection. `None`: there is none, and the notifier reports when there is.
-    pub fn accept(&mut self) -> Option<io::Result<(TcpStream, std::net::SocketAddr)>> {
-        let mut cx = self.notifier.context();
-        match self.listener.poll_accept(&mut cx) {
-            Poll::Ready(accepted) => Some(accepted),
-            Poll::Pending => None,
+    impl Sockets for Served {
+        fn advance(&mut self, _: Duration, _: LinkId) -> Step {
+            self.received.extend(std::mem::replace(&mut self.buf, BytesMut::with_capacity(100)));
+            Step::Read
         }
+        fn recv_buf(&mut self, _: LinkId) -> Option<&mut BytesMut> {
+            Some(&mut self.buf)
+        }
+        fn transmit(&mut self, _: LinkId) -> Option<&mut TxQueue> {
+            Some(&mut self.tx)
+        }
+        fn wrote(&mut self, _: Duration, _: LinkId) {}
+        fn link_lost(&mut self, _: Duration, _: LinkId, _: LinkError) {
+            self.is_lost = true;
+        }
+    }
+
+    /// Both ends of a connection.
+    fn connect() -> (io::Result<TcpStream>, net::TcpStream) {
+        let listener = net::TcpListener::bind("127.0.0.1:0").unwrap();
+        (TcpStream::connect(listener.local_addr().unwrap()), listener.accept().unwrap().0)
+    }
+
+    fn serve(served: &mut Served, stream: io::Result<TcpStream>) -> SocketSet {
+        let mut sockets = SocketSet::new(Poller::new().unwrap());
+        sockets.add(served, NOW, LINK, stream);
+        sockets
+    }
+
+    /// Serves the socket until `is_done`. Fails if it is not ready although something is left to do.
+    fn run(sockets: &mut SocketSet, served: &mut Served, is_done: impl Fn(&Served) -> bool) {
+        while !is_done(served) {
+            let mut ready = Vec::new();
+            sockets.poll(Some(Duration::from_secs(20)));
+            sockets.take_ready(&mut ready);
+            assert_eq!(ready, [LINK.0]);
+            sockets.woke(served, NOW, LINK);
+            sockets.advance(served, NOW, LINK, &mut 200);
+        }
+    }
+
+    #[test]
+    fn the_end_is_noticed_if_it_arrives_with_the_last_data() {
+        for len in [0, 1, 100, 200, 1050] {
+            let ((stream, mut peer), mut served) = (connect(), Served::default());
+            peer.write_all(&vec![1; len]).unwrap();
+            drop(peer);
+            run(&mut serve(&mut served, stream), &mut served, |served| served.is_lost);
+            assert_eq!(served.received.len(), len);
+        }
+    }
+
+    #[test]
+    fn what_a_full_socket_has_refused_is_written_when_the_peer_reads() {
+        let ((stream, mut peer), mut served) = (connect(), Served::default());
+        let (mut sockets, data) = (serve(&mut served, stream), vec![1; 32 << 20]);
+        served.tx.put(&data);
+        assert!(sockets.write(&mut served, NOW, LINK) && !served.tx.is_empty());
+        let reader = std::thread::spawn(move || {
+            let mut all = Vec::new();
+            peer.read_to_end(&mut all).map(|_| all)
+        });
+        run(&mut sockets, &mut served, |served| served.tx.is_empty());
+        sockets.hang_up(LINK, TxQueue::default());
+        assert!(reader.join().unwrap().unwrap() == data);
+    }
+
+    #[test]
+    fn another_thread_gets_the_data_that_was_reported_but_not_read() {
+        let ((stream, mut peer), mut served) = (connect(), Served::default());
+        peer.write_all(b"hello").unwrap();
+        let mut first = serve(&mut served, stream);
+        first.poll(None);
+        let mut second = serve(&mut served, first.remove(LINK).unwrap());
+        run(&mut second, &mut served, |served| served.received == b"hello");
     }
 }

@@ -4,29 +4,27 @@
 //! - What is passed to a worker arrives in order: a socket before the messages for it.
 //! - If a worker panics, the daemon does, too.
 
+use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
-use std::{future::poll_fn, io, net};
 
 use anyhow::Context as _;
+use mio::net::TcpStream;
 use node::Wanted;
-use shell::{Lent, LinkId, Orders, Reports, Sockets as _, Worker};
+use shell::{Lent, LinkId, Orders, Reports, Worker};
 use store::{ReadRequest, RingReads};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::allocator;
 use crate::clock;
 use crate::disk::BulkRead;
 use crate::driver::{SHUTDOWN_TIMEOUT, TimeSlice};
-use crate::reads_event::ReadsEvent;
-use crate::sockets::{READ_BUDGET, SocketSet, link_error};
-use crate::wakeup::Wakeup;
+use crate::poller::{Inbox, Poller};
+use crate::sockets::{READ_BUDGET, SocketSet};
 
 /// For a worker.
 enum ToWorker {
-    Serve { link: LinkId, stream: io::Result<net::TcpStream>, lent: Box<Lent> },
+    Serve { link: LinkId, stream: io::Result<TcpStream>, lent: Box<Lent> },
     Orders(Orders),
 }
 
@@ -40,18 +38,17 @@ struct FromWorker {
 pub(crate) struct Workers {
     /// Closed when the workers have to end.
     orders: Vec<UnboundedSender<ToWorker>>,
-    reports: UnboundedReceiver<FromWorker>,
-    /// What [`Self::poll`] took from there.
-    first: Option<FromWorker>,
+    reports: Inbox<FromWorker>,
     running: usize,
 }
 
 impl Workers {
-    /// Starts a thread for each worker. `started` is the beginning of the node's clock.
+    /// Starts a thread for each worker. `started` is the beginning of the node's clock, and `poller` that of the driver.
     pub fn start(
         workers: impl Iterator<Item = Worker>,
         store: &Arc<dyn BulkRead>,
         started: Instant,
+        poller: &mut Poller,
     ) -> anyhow::Result<Self> {
         let (report, reports) = unbounded_channel();
         let mut orders = Vec::new();
@@ -60,21 +57,18 @@ impl Workers {
             orders.push(order);
             let driver = ToDriver { worker: index, report: report.clone() };
             let store = store.clone();
+            let own_poller = Poller::new().context("cannot make an event loop for connections")?;
             let body = move || {
                 allocator::cache_small_blocks();
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                let runtime = runtime.expect("an event loop, as the daemon has one already");
-                let run = async move { WorkerThread::new(worker, store, inbox, driver, started).run().await };
-                let task = runtime.spawn(tokio::task::unconstrained(run));
-                runtime.block_on(task).unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
+                WorkerThread::new(worker, store, own_poller, inbox, driver, started).run();
             };
             let name = format!("msgr-worker-{index}");
             std::thread::Builder::new().name(name).spawn(body).context("cannot start a thread for connections")?;
         }
-        Ok(Self { running: orders.len(), orders, reports, first: None })
+        Ok(Self { running: orders.len(), orders, reports: poller.inbox(reports) })
     }
 
-    pub fn serve(&self, worker: usize, link: LinkId, stream: io::Result<net::TcpStream>, lent: Box<Lent>) {
+    pub fn serve(&self, worker: usize, link: LinkId, stream: io::Result<TcpStream>, lent: Box<Lent>) {
         self.send(worker, ToWorker::Serve { link, stream, lent });
     }
 
@@ -84,7 +78,7 @@ impl Workers {
 
     fn send(&self, worker: usize, item: ToWorker) {
         if let Some(orders) = self.orders.get(worker) {
-            // Fails only after a panic, which the driver learns from `next`.
+            // Fails only after a panic, which the driver learns from `take_reports`.
             let _ = orders.send(item);
         }
     }
@@ -93,29 +87,9 @@ impl Workers {
         self.orders.len()
     }
 
-    /// How many batches of reports have arrived.
-    pub fn reported(&self) -> usize {
-        usize::from(self.first.is_some()) + self.reports.len()
-    }
-
-    /// What a worker has reported, if there is anything.
-    pub fn next(&mut self) -> Option<(usize, Reports)> {
-        while let Some(from) = self.first.take().or_else(|| self.reports.try_recv().ok()) {
-            if let Some(reports) = self.take(from) {
-                return Some(reports);
-            }
-        }
-        None
-    }
-
-    /// Ready if a worker has reported something or has ended; otherwise the task is woken when one has.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.first.is_none()
-            && let Poll::Ready(first) = self.reports.poll_recv(cx)
-        {
-            self.first = first;
-        }
-        if self.first.is_some() { Poll::Ready(()) } else { Poll::Pending }
+    /// What the workers have reported, each batch with the number of its worker.
+    pub fn take_reports(&mut self) -> Vec<(usize, Reports)> {
+        self.reports.take().into_iter().filter_map(|from| self.take(from)).collect()
     }
 
     fn take(&mut self, FromWorker { worker, reports }: FromWorker) -> Option<(usize, Reports)> {
@@ -149,14 +123,12 @@ struct WorkerThread {
     worker: Worker,
     store: Arc<dyn BulkRead>,
     ring: Option<RingReads>,
-    reads_event: ReadsEvent,
     sockets: SocketSet,
-    inbox: UnboundedReceiver<ToWorker>,
+    inbox: Inbox<ToWorker>,
     driver: ToDriver,
     /// When to end, after the driver has.
     end_at: Option<Duration>,
     started: Instant,
-    wakeup: Wakeup,
     ids: Vec<u64>,
     links: Vec<LinkId>,
 }
@@ -165,36 +137,34 @@ impl WorkerThread {
     fn new(
         worker: Worker,
         store: Arc<dyn BulkRead>,
+        mut poller: Poller,
         inbox: UnboundedReceiver<ToWorker>,
         driver: ToDriver,
         started: Instant,
     ) -> Self {
         let ring = store.new_ring();
-        let reads_event = ReadsEvent::new(ring.as_ref().and_then(|ring| ring.finished_event().ok()));
+        poller.watch_reads(ring.as_ref().and_then(|ring| ring.finished_event().ok()));
         Self {
             worker,
             store,
-            ring: ring.filter(|_| reads_event.is_watched()),
-            reads_event,
-            sockets: SocketSet::new(Arc::default()),
-            inbox,
+            ring: ring.filter(|_| poller.watches_reads()),
+            inbox: poller.inbox(inbox),
+            sockets: SocketSet::new(poller),
             driver,
             end_at: None,
             started,
-            wakeup: Wakeup::default(),
             ids: Vec::new(),
             links: Vec::new(),
         }
     }
 
-    async fn run(mut self) {
+    fn run(mut self) {
         loop {
             let more = self.turn();
             if self.end_at.is_some_and(|at| !self.worker.has_unsent() || at <= self.started.elapsed()) {
                 return;
             }
-            self.wait(more).await;
-            tokio::task::yield_now().await;
+            self.wait(more);
         }
     }
 
@@ -204,7 +174,7 @@ impl WorkerThread {
         self.take_reads();
         self.write_all(now);
         let mut ids = std::mem::take(&mut self.ids);
-        self.sockets.ready.take(&mut ids);
+        self.sockets.take_ready(&mut ids);
         for link in ids.drain(..).map(LinkId) {
             if self.sockets.woke(&mut self.worker, now, link) {
                 self.serve_socket(link);
@@ -248,6 +218,7 @@ impl WorkerThread {
     }
 
     fn take_reads(&mut self) {
+        self.sockets.poller.rearm_reads();
         while let Some((request, data)) = self.ring.as_mut().and_then(RingReads::next_finished) {
             self.worker.read_done(clock::now(self.started), self.store.reader(), request.token, data);
         }
@@ -300,32 +271,19 @@ impl WorkerThread {
             ToWorker::Serve { link, stream, lent } => {
                 let now = self.started.elapsed();
                 self.worker.serve(now, link, *lent);
-                match stream.and_then(TcpStream::from_std) {
-                    Ok(stream) => self.sockets.add(link, stream),
-                    Err(error) => self.worker.link_lost(now, link, link_error(&error)),
-                }
+                self.sockets.add(&mut self.worker, now, link, stream);
             }
         }
     }
 
     /// Takes what the driver has sent; waits if there is nothing to do, and no `more` is left.
-    async fn wait(&mut self, more: bool) {
+    fn wait(&mut self, more: bool) {
         let deadline = [self.worker.next_deadline(), self.end_at].into_iter().flatten().min();
-        self.wakeup.set(self.started, deadline);
-        poll_fn(|cx| {
-            let mut awake = more | self.sockets.ready.poll_any(cx).is_ready() | self.reads_event.poll(cx);
-            while self.end_at.is_none()
-                && let Poll::Ready(item) = self.inbox.poll_recv(cx)
-            {
-                match item {
-                    Some(item) => self.take(item),
-                    None => self.end_at = Some(self.started.elapsed() + SHUTDOWN_TIMEOUT),
-                }
-                awake = true;
-            }
-            awake |= self.wakeup.poll(cx).is_ready();
-            if awake { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+        let deadline = if more { Some(Duration::ZERO) } else { deadline };
+        self.sockets.poll(deadline.map(|at| at.saturating_sub(self.started.elapsed())));
+        self.inbox.take().into_iter().for_each(|item| self.take(item));
+        if self.inbox.is_closed() {
+            self.end_at.get_or_insert_with(|| self.started.elapsed() + SHUTDOWN_TIMEOUT);
+        }
     }
 }

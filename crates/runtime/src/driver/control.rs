@@ -1,27 +1,23 @@
 //! Admin commands and the signals that stop a daemon.
 //!
-//! They join the list of ready sockets. So they are served even if the event loop never waits, and cost nothing while there
-//! are none.
+//! They are served in each turn, even if the event loop never waits, and cost nothing while there are none.
 
-use std::sync::Arc;
 use std::task::Poll;
 
 use anyhow::Context as _;
 use foldhash::HashMap;
 use node::Input;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::admin::{self, AdminHandle, AdminQueue, AdminRequest, SocketFile};
 use crate::log;
+use crate::poller::Watch;
 use crate::run::RuntimeConfig;
-use crate::sockets::{Notifier, Ready};
-
-/// The number that stands for [`Control`] among the ready sockets.
-pub(super) const CONTROL: u64 = u64::MAX;
 
 pub(super) struct Control {
-    notifier: Notifier,
+    watch: Watch,
     commands: AdminQueue,
     unanswered: HashMap<u64, oneshot::Sender<String>>,
     last_id: u64,
@@ -32,7 +28,8 @@ pub(super) struct Control {
 }
 
 impl Control {
-    pub fn new(config: &mut RuntimeConfig, ready: &Arc<Ready>) -> anyhow::Result<Self> {
+    pub fn new(config: &mut RuntimeConfig, tasks: &Handle, watch: Watch) -> anyhow::Result<Self> {
+        let _entered = tasks.enter();
         let commands = config.admin.take().unwrap_or_else(|| AdminHandle::new().1);
         let mut socket_file = None;
         if let Some(path) = config.admin_socket.take() {
@@ -45,9 +42,8 @@ impl Control {
             signals.push(signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?);
             signals.push(signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?);
         }
-        let notifier = Notifier::new(CONTROL, ready);
         Ok(Self {
-            notifier,
+            watch,
             commands,
             unanswered: HashMap::default(),
             last_id: 0,
@@ -57,10 +53,9 @@ impl Control {
         })
     }
 
-    /// Passes on all that has arrived. Must be called whenever [`CONTROL`] is ready.
-    pub fn take_inputs(&mut self, mut each: impl FnMut(Input)) {
-        self.notifier.rearm();
-        let cx = &mut self.notifier.context();
+    /// Passes on all that has arrived; `false` if there was certainly nothing.
+    pub fn take_inputs(&mut self, mut each: impl FnMut(Input)) -> bool {
+        let Some(cx) = &mut self.watch.take() else { return false };
         while !self.has_ended
             && let Poll::Ready(Some(AdminRequest { command, reply })) = self.commands.requests.poll_recv(cx)
         {
@@ -73,6 +68,7 @@ impl Control {
                 each(Input::Shutdown);
             }
         }
+        true
     }
 
     pub fn reply(&mut self, id: u64, body: String) {

@@ -3,21 +3,20 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use mio::net::{TcpListener, TcpStream};
+use mio::{Interest, Registry, Token};
 use node::{Endpoint, Input, Node};
 use shell::{Address, LinkId, Sockets as _};
-use tokio::net::TcpStream;
 use types::EntityAddrVec;
 
-use super::control::CONTROL;
 use super::{DAEMON_TIME_SLICE, Driver, Internal, TimeSlice};
 use crate::disk::Disk;
 use crate::net::Endpoints;
 use crate::run::RuntimeConfig;
-use crate::sockets::{Acceptor, Notifier, READ_BUDGET, Ready, link_error};
+use crate::sockets::{READ_BUDGET, link_error};
 
 /// A host that is gone does not answer at all. When it returns, it is found by the next attempt, and the kernel's are minutes
 /// apart by then.
@@ -25,20 +24,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before accepting again when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Marks the numbers of listening sockets.
-const ACCEPTORS: u64 = 1 << 63;
+const LISTENERS: u64 = 1 << 63;
 
 impl<N: Node, D: Disk> Driver<N, D> {
     pub(super) fn serve_sockets(&mut self) {
         let mut ids = std::mem::take(&mut self.ids);
-        self.sockets.ready.take(&mut ids);
+        self.sockets.take_ready(&mut ids);
         for id in ids.drain(..) {
-            if id == CONTROL {
-                self.control.take_inputs(|input| self.shell.push(input));
-                self.settle();
-                continue;
-            }
-            if id & ACCEPTORS != 0 {
-                self.accept((id & !ACCEPTORS) as usize);
+            if id & LISTENERS != 0 {
+                self.accept((id & !LISTENERS) as usize);
                 continue;
             }
             let link = LinkId(id);
@@ -52,16 +46,19 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.ids = ids;
     }
 
-    fn accept(&mut self, address: usize) {
-        let Some(acceptor) = &mut self.acceptors[address] else { return };
-        acceptor.notifier.rearm();
+    pub(super) fn accept(&mut self, address: usize) {
+        let Some(listener) = &self.listeners[address] else { return };
         let mut accepted = Vec::new();
-        while let Some(result) = acceptor.accept() {
-            match result {
+        loop {
+            match listener.accept() {
                 Ok(socket) => accepted.push(socket),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => {
                     tracing::warn!("cannot accept a connection: {error}");
-                    acceptor.notifier.notify_after(ACCEPT_PAUSE);
+                    self.spawn_task(async move {
+                        tokio::time::sleep(ACCEPT_PAUSE).await;
+                        Internal::AcceptAgain { address }
+                    });
                     break;
                 }
             }
@@ -84,7 +81,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!("TCP_NODELAY: {error}");
         }
-        self.sockets.add(link, stream);
+        self.sockets.add(&mut self.shell, self.mono, link, Ok(stream));
     }
 
     /// Reads and handles messages from a socket, as far as flow control, its budget and its time slice allow.
@@ -103,12 +100,19 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.settle();
     }
 
-    pub(super) fn dial(&mut self, link: LinkId, addr: SocketAddr) {
-        let events = self.internal_tx.clone();
-        tokio::spawn(async move {
-            let attempt = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await;
+    pub(super) fn dial(&self, link: LinkId, addr: SocketAddr) {
+        self.spawn_task(async move {
+            let attempt = tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::TcpStream::connect(addr)).await;
             let stream = attempt.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-            let _ = events.send(Internal::Dialled { link, stream });
+            Internal::Dialled { link, stream: stream.and_then(|stream| stream.into_std()).map(TcpStream::from_std) }
+        });
+    }
+
+    fn spawn_task(&self, task: impl Future<Output = Internal> + Send + 'static) {
+        let events = self.internal_tx.clone();
+        self.background.tasks.spawn(async move {
+            // Fails if the driver has ended.
+            let _ = events.send(task.await);
         });
     }
 
@@ -130,24 +134,25 @@ impl<N: Node, D: Disk> Driver<N, D> {
 pub(super) fn make_addresses(
     endpoints: Endpoints,
     config: &RuntimeConfig,
-    ready: &Arc<Ready>,
-) -> anyhow::Result<(Vec<Address>, Vec<Option<Acceptor>>)> {
+    registry: &Registry,
+) -> anyhow::Result<(Vec<Address>, Vec<Option<TcpListener>>)> {
     let (nonce, announced) = (endpoints.nonce, endpoints.announced());
     let mut bound: Vec<_> = endpoints.bound.into_iter().zip(announced).map(|((e, _, l), a)| (e, a, Some(l))).collect();
     if bound.is_empty() {
         bound.push((Endpoint::Public, EntityAddrVec::default(), None));
     }
-    let (mut addresses, mut acceptors) = (Vec::new(), Vec::new());
+    let (mut addresses, mut listeners) = (Vec::new(), Vec::new());
     for (index, (endpoint, addrs, listener)) in bound.into_iter().enumerate() {
         let (name, id) = match (&config.mgr, endpoint) {
             (Some((name, id)), Endpoint::Mgr) => (*name, id.as_str()),
             _ => (config.name, config.entity_id.as_str()),
         };
-        let accept = |listener| -> anyhow::Result<Acceptor> {
-            let listener = tokio::net::TcpListener::from_std(listener).context("cannot watch a listening socket")?;
-            Ok(Acceptor::new(listener, Notifier::new(ACCEPTORS | index as u64, ready)))
-        };
-        acceptors.push(listener.map(accept).transpose()?);
+        let mut listener = listener.map(TcpListener::from_std);
+        if let Some(listener) = &mut listener {
+            let token = Token(LISTENERS as usize | index);
+            registry.register(listener, token, Interest::READABLE).context("cannot watch a listening socket")?;
+        }
+        listeners.push(listener);
         addresses.push(Address {
             endpoint,
             name,
@@ -158,5 +163,5 @@ pub(super) fn make_addresses(
             seed: RandomState::new().hash_one((std::process::id(), index)),
         });
     }
-    Ok((addresses, acceptors))
+    Ok((addresses, listeners))
 }

@@ -15,7 +15,7 @@ type ReadResult = Result<(Option<DataSegment>, Vec<Scattered>), ReadError>;
 
 impl<N: Node, D: Disk> Driver<N, D> {
     pub(super) fn read(&mut self, request: ReadRequest) {
-        if self.reads_event.is_watched() && self.disk.start_read(&request) {
+        if self.sockets.poller.watches_reads() && self.disk.start_read(&request) {
             return;
         }
         let ReadRequest { token, coll, oid, off, len } = &request;
@@ -38,7 +38,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
     fn spawn_read(&self, token: Token, read: impl FnOnce(&dyn BulkRead) -> ReadResult + Send + 'static) {
         let bulk = self.bulk.clone();
         let events = self.internal_tx.clone();
-        tokio::task::spawn_blocking(move || {
+        self.background.reads.spawn(move || {
             let (done, scattered) = match catch_unwind(AssertUnwindSafe(|| read(&*bulk))) {
                 Ok(Ok((data, scattered))) => (Completion::ReadDone { token, result: Ok(data) }, scattered),
                 Ok(Err(e)) => (Completion::ReadDone { token, result: Err(e) }, Vec::new()),
@@ -51,6 +51,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     /// Passes on what was read without a thread.
     pub(super) fn take_reads(&mut self) {
+        self.sockets.poller.rearm_reads();
         while let Some((request, data)) = self.disk.next_read() {
             match data {
                 Some(data) => {
