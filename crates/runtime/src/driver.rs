@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use mio::net::{TcpListener, TcpStream};
+use mio::net::TcpStream;
 use msgr::LinkError;
 use node::{Input, Node, Now};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Shell};
@@ -24,6 +24,7 @@ use crate::describe;
 use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
 use crate::files::FileWatch;
 use crate::group_commit::GroupCommit;
+use crate::listener::Listener;
 use crate::load::{CpuWatch, machine_load};
 use crate::log::NodeLog;
 use crate::net::Endpoints;
@@ -88,9 +89,11 @@ pub(crate) struct Driver<N, D> {
     shell: Shell<N>,
     disk: D,
     bulk: Arc<dyn BulkRead>,
+    /// Dropped before `background` closes the admin socket. Otherwise it could remove the file of a successor's socket.
+    control: Control,
     background: Background,
     /// One for each address, if the node listens there.
-    listeners: Vec<Option<TcpListener>>,
+    listeners: Vec<Option<Listener>>,
     sockets: SocketSet,
     workers: Workers,
     node_log: NodeLog,
@@ -103,7 +106,6 @@ pub(crate) struct Driver<N, D> {
     cpu: CpuWatch,
     internal_tx: mpsc::UnboundedSender<Internal>,
     internal: Inbox<Internal>,
-    control: Control,
     /// The store has failed: nothing will be committed any more.
     store_failed: bool,
     started: Instant,
@@ -413,7 +415,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
     fn take_internal(&mut self, internal: Internal) {
         match internal {
             Internal::Dialled { link, stream } => self.dialled(link, stream),
-            Internal::AcceptAgain { address } => self.accept(address),
+            Internal::AcceptAgain { address } => self.accept_again(address),
             Internal::ReadDone(done, scattered) => {
                 scattered.iter().for_each(|blocks| self.disk.defragment(blocks));
                 self.complete(done);

@@ -27,6 +27,7 @@ mod disk;
 mod driver;
 mod files;
 mod group_commit;
+mod listener;
 mod load;
 mod local_time;
 mod log;

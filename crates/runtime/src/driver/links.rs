@@ -6,14 +6,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Registry, Token};
+use mio::net::TcpStream;
+use mio::{Registry, Token};
 use node::{Endpoint, Input, Node};
 use shell::{Address, LinkId, Sockets as _};
 use types::EntityAddrVec;
 
 use super::{DAEMON_TIME_SLICE, Driver, Internal, TimeSlice};
 use crate::disk::Disk;
+use crate::listener::Listener;
 use crate::net::Endpoints;
 use crate::run::RuntimeConfig;
 use crate::sockets::{READ_BUDGET, link_error};
@@ -46,20 +47,22 @@ impl<N: Node, D: Disk> Driver<N, D> {
         self.ids = ids;
     }
 
-    pub(super) fn accept(&mut self, address: usize) {
-        let Some(listener) = &self.listeners[address] else { return };
+    pub(super) fn accept_again(&mut self, address: usize) {
+        self.listeners[address].iter_mut().for_each(Listener::resume);
+        self.accept(address);
+    }
+
+    fn accept(&mut self, address: usize) {
         let mut accepted = Vec::new();
-        loop {
-            match listener.accept() {
+        while let Some(result) = self.listeners[address].as_mut().and_then(Listener::accept) {
+            match result {
                 Ok(socket) => accepted.push(socket),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => {
                     tracing::warn!("cannot accept a connection: {error}");
                     self.spawn_task(async move {
                         tokio::time::sleep(ACCEPT_PAUSE).await;
                         Internal::AcceptAgain { address }
                     });
-                    break;
                 }
             }
         }
@@ -69,6 +72,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             let link = self.shell.accept(self.mono, address, peer);
             self.add_socket(link, stream);
         }
+        self.settle();
     }
 
     pub(super) fn watch_files(&mut self) {
@@ -135,7 +139,7 @@ pub(super) fn make_addresses(
     endpoints: Endpoints,
     config: &RuntimeConfig,
     registry: &Registry,
-) -> anyhow::Result<(Vec<Address>, Vec<Option<TcpListener>>)> {
+) -> anyhow::Result<(Vec<Address>, Vec<Option<Listener>>)> {
     let (nonce, announced) = (endpoints.nonce, endpoints.announced());
     let mut bound: Vec<_> = endpoints.bound.into_iter().zip(announced).map(|((e, _, l), a)| (e, a, Some(l))).collect();
     if bound.is_empty() {
@@ -147,12 +151,8 @@ pub(super) fn make_addresses(
             (Some((name, id)), Endpoint::Mgr) => (*name, id.as_str()),
             _ => (config.name, config.entity_id.as_str()),
         };
-        let mut listener = listener.map(TcpListener::from_std);
-        if let Some(listener) = &mut listener {
-            let token = Token(LISTENERS as usize | index);
-            registry.register(listener, token, Interest::READABLE).context("cannot watch a listening socket")?;
-        }
-        listeners.push(listener);
+        let watch = |socket| Listener::new(socket, registry, Token(LISTENERS as usize | index));
+        listeners.push(listener.map(watch).transpose().context("cannot watch a listening socket")?);
         addresses.push(Address {
             endpoint,
             name,
