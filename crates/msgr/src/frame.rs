@@ -16,7 +16,7 @@
 
 use auth::secure::{HEAD_LEN, Head, Opener, Sealer};
 use bytes::{Buf as _, Bytes, BytesMut};
-use types::{MessageFrame, crc32c};
+use types::{BlockCrcs, DataSegment, MessageFrame, crc32c};
 
 use crate::error::ProtocolError;
 use crate::recv_buffer::{DataPlace, READ_MAX, ReadSize, split_frame};
@@ -124,6 +124,8 @@ pub struct Frame {
     pub segments: [Bytes; SEGMENTS],
     /// The checksum of the last of the four, if the frame had one for it.
     pub data_crc: Option<u32>,
+    /// Those of its blocks, if it is large.
+    pub block_crcs: Option<BlockCrcs>,
 }
 
 /// A valid preamble.
@@ -191,6 +193,8 @@ pub struct FrameReader {
     buf: BytesMut,
     read_size: ReadSize,
     preamble: Option<Preamble>,
+    /// Of the large data that has arrived of the current frame, unless that is encrypted.
+    block_crcs: Option<BlockCrcs>,
     /// In secure mode: decrypts frames, and the first part of the current one.
     opener: Option<(Opener, Option<Head>)>,
     /// The raw bytes of the frames so far, which the signatures of the handshake need.
@@ -205,6 +209,7 @@ impl FrameReader {
             buf: BytesMut::new(),
             read_size: ReadSize::default(),
             preamble: None,
+            block_crcs: None,
             opener: None,
             record: Some(Vec::new()),
         }
@@ -239,7 +244,7 @@ impl FrameReader {
         let (at, header) = match &self.opener {
             Some((_, head)) => (Opener::offset_after(before), &head.as_ref()?.inline[..]),
             None => {
-                let header_crc = if self.codec == Codec::CrcRev1 { 4 } else { 0 };
+                let header_crc = if self.codec == Codec::CrcRev1 && before[0] > 0 { 4 } else { 0 };
                 (header_crc + before.iter().map(|len| *len as usize).sum::<usize>(), &self.buf[..])
             }
         };
@@ -326,11 +331,12 @@ impl FrameReader {
                     *self.preamble.insert(Preamble::parse(&raw, &self.limits)?)
                 }
             };
+            self.sum_large_data(preamble);
             let Some(body) = self.take_raw(preamble.body_len(self.codec)) else { return Ok(None) };
             self.preamble = None;
             let frame = match self.codec {
-                Codec::CrcRev0 => open_rev0(preamble, body)?,
-                Codec::CrcRev1 => open_rev1(preamble, body)?,
+                Codec::CrcRev0 => open_rev0(preamble, body, self.block_crcs.take())?,
+                Codec::CrcRev1 => open_rev1(preamble, body, self.block_crcs.take())?,
             };
             if frame.is_some() {
                 return Ok(frame);
@@ -340,6 +346,16 @@ impl FrameReader {
 }
 
 impl FrameReader {
+    /// Sums what has arrived since the last call, before it leaves the processor's cache.
+    fn sum_large_data(&mut self, preamble: Preamble) {
+        if preamble.len[SEGMENTS - 1] as usize >= DataSegment::SHARED_MIN
+            && let Some(DataPlace { at, len, in_page }) = self.data_place()
+            && let Some(arrived) = self.buf.get(at..self.buf.len().min(at + len as usize))
+        {
+            self.block_crcs.get_or_insert_with(|| BlockCrcs::new(in_page.into())).catch_up(arrived);
+        }
+    }
+
     fn next_sealed_frame(&mut self) -> Result<Option<Frame>, ProtocolError> {
         let Some((opener, head)) = &mut self.opener else { return Ok(None) };
         loop {
@@ -359,28 +375,38 @@ impl FrameReader {
             let rest = split_frame(&mut self.buf, rest);
             (self.preamble, *head) = (None, None);
             if let Some(segments) = opener.open_rest(&first, preamble.lens(), rest)? {
-                return Ok(Some(Frame { tag: preamble.tag, segments, data_crc: None }));
+                return Ok(Some(Frame { tag: preamble.tag, segments, data_crc: None, block_crcs: None }));
             }
         }
     }
 }
 
-/// Returns the checksum if it is correct.
-fn check(tag: Tag, index: usize, segment: &[u8], crc: &[u8]) -> Result<u32, ProtocolError> {
+/// Returns the checksum if it is correct. `blocks` belong to the last of the four segments.
+fn check(
+    tag: Tag,
+    index: usize,
+    segment: &[u8],
+    crc: &[u8],
+    blocks: Option<&mut BlockCrcs>,
+) -> Result<u32, ProtocolError> {
     let crc = u32::from_le_bytes(crc.try_into().expect("the caller cut 4 bytes"));
-    if crc32c(u32::MAX, segment) == crc { Ok(crc) } else { Err(ProtocolError::SegmentCrc { tag, index }) }
+    let found = match blocks {
+        Some(blocks) if index == SEGMENTS - 1 => blocks.crc32c(segment),
+        _ => crc32c(u32::MAX, segment),
+    };
+    if found == crc { Ok(crc) } else { Err(ProtocolError::SegmentCrc { tag, index }) }
 }
 
-fn open_rev1(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolError> {
+fn open_rev1(p: Preamble, mut body: Bytes, mut block_crcs: Option<BlockCrcs>) -> Result<Option<Frame>, ProtocolError> {
     let head = body.split_to(p.len[0] as usize);
     if !head.is_empty() {
-        check(p.tag, 0, &head, &body[..4])?;
+        check(p.tag, 0, &head, &body[..4], None)?;
         body.advance(4);
     }
     let mut segment = |index: usize| body.split_to(p.len[index] as usize);
     let segments = [head, segment(1), segment(2), segment(3)];
     if p.count == 1 {
-        return Ok(Some(Frame { tag: p.tag, segments, data_crc: None }));
+        return Ok(Some(Frame { tag: p.tag, segments, data_crc: None, block_crcs: None }));
     }
     match body[0] & 0x0f {
         LATE_COMPLETE => {}
@@ -389,12 +415,12 @@ fn open_rev1(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolErro
     }
     let mut crcs = [None; SEGMENTS];
     for (i, segment) in segments.iter().enumerate().take(p.count).skip(1) {
-        crcs[i] = Some(check(p.tag, i, segment, &body[4 * i - 3..4 * i + 1])?);
+        crcs[i] = Some(check(p.tag, i, segment, &body[4 * i - 3..4 * i + 1], block_crcs.as_mut())?);
     }
-    Ok(Some(Frame { tag: p.tag, segments, data_crc: crcs[SEGMENTS - 1] }))
+    Ok(Some(Frame { tag: p.tag, segments, data_crc: crcs[SEGMENTS - 1], block_crcs }))
 }
 
-fn open_rev0(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolError> {
+fn open_rev0(p: Preamble, mut body: Bytes, mut block_crcs: Option<BlockCrcs>) -> Result<Option<Frame>, ProtocolError> {
     let mut segments: [Bytes; SEGMENTS] = Default::default();
     for (segment, len) in segments.iter_mut().zip(p.len) {
         *segment = body.split_to(len as usize);
@@ -404,9 +430,9 @@ fn open_rev0(p: Preamble, mut body: Bytes) -> Result<Option<Frame>, ProtocolErro
     }
     let mut crcs = [None; SEGMENTS];
     for (i, segment) in segments.iter().enumerate().take(p.count) {
-        crcs[i] = Some(check(p.tag, i, segment, &body[4 * i + 1..4 * i + 5])?);
+        crcs[i] = Some(check(p.tag, i, segment, &body[4 * i + 1..4 * i + 5], block_crcs.as_mut())?);
     }
-    Ok(Some(Frame { tag: p.tag, segments, data_crc: crcs[SEGMENTS - 1] }))
+    Ok(Some(Frame { tag: p.tag, segments, data_crc: crcs[SEGMENTS - 1], block_crcs }))
 }
 
 /// The preamble of a frame, and how many of the message's segments it has. Trailing empty segments are omitted.
@@ -535,6 +561,48 @@ mod tests {
                 reader.next_frame().unwrap()
             });
             assert_eq!(frame.unwrap().segments[3].as_ptr() as usize % 4096, 4082, "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn the_blocks_of_large_data_are_summed_as_they_arrive_and_damage_anywhere_is_found() {
+        let data: Bytes = (0..100_000_u32).map(|i| (i % 251) as u8).collect();
+        let sent = MessageFrame { data_off: 4082, front: "front".into(), data: data.into(), ..MessageFrame::default() };
+        for (codec, step) in [(Codec::CrcRev0, 1448), (Codec::CrcRev1, 7), (Codec::CrcRev1, usize::MAX)] {
+            let receive = |wire: &[u8]| {
+                let mut reader = FrameReader::new(Limits::default());
+                reader.set_codec(codec);
+                let mut frames = Vec::new();
+                for packet in wire.chunks(step) {
+                    reader.extend(packet);
+                    while let Some(frame) = reader.next_frame()? {
+                        frames.push(crate::message::open_message(frame)?.message.data);
+                    }
+                }
+                Ok(frames)
+            };
+            let mut tx = TxQueue::default();
+            for message in [&sent, &MessageFrame { data: Bytes::from(vec![9; 50_000]).into(), ..sent.clone() }] {
+                crate::message::put_message(&mut tx, codec, message, 1, 0);
+            }
+            let wire = tx.take_all();
+            let received: Vec<DataSegment> = receive(&wire).unwrap();
+            assert!(received.len() == 2 && received[0] == sent.data);
+            for segment in received {
+                let (known, bytes) = (segment.known_crcs(), segment.to_bytes());
+                for block in bytes[14..].as_chunks::<4096>().0 {
+                    assert_eq!(
+                        (known.of_block(block), known.of_block(&block.clone())),
+                        (Some(!crc32c(u32::MAX, block)), None)
+                    );
+                }
+            }
+            let start = wire.windows(3).position(|bytes| bytes == b"ont").unwrap() + 3;
+            for at in [0, 13, 14, 50_000, 99_999] {
+                let mut damaged = wire.to_vec();
+                damaged[start + at] ^= 1;
+                std::assert_matches!(receive(&damaged), Err(ProtocolError::SegmentCrc { index: 3, .. }));
+            }
         }
     }
 

@@ -67,7 +67,7 @@ pub fn open_message(frame: Frame) -> Result<Received, ProtocolError> {
             compat_version: u16_at(37),
             front,
             middle,
-            data: DataSegment::received(data, frame.data_crc),
+            data: DataSegment::received_in_blocks(data, frame.data_crc, frame.block_crcs.unwrap_or_default()),
         },
     })
 }

@@ -8,7 +8,7 @@ use node::Token;
 use os::{Access, Coll, MemStore, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
 use store::{ReadRequest, RingReads, Scattered, Scrubbed};
 use tokio::sync::mpsc;
-use types::{DataSegment, GHObject};
+use types::{DataSegment, GHObject, KnownCrcs};
 
 /// An event from a disk.
 #[derive(Debug)]
@@ -57,8 +57,8 @@ pub fn completions() -> (Completions, CompletionQueue) {
 /// A store as the driver uses it. All calls come from the driver's thread.
 pub trait Disk {
     /// Applies a transaction, which [`Self::reader`] shows from now on. [`Completion::Committed`] reports when it is
-    /// durable, in the order of submission.
-    fn submit(&mut self, token: Token, txn: Transaction);
+    /// durable, in the order of submission. `known` may have checksums of its data.
+    fn submit(&mut self, token: Token, txn: Transaction, known: &KnownCrcs);
 
     /// Allows everything submitted to be committed, as one group.
     fn commit(&mut self) {}
@@ -173,7 +173,7 @@ impl BulkRead for NoBulk {
 }
 
 impl Disk for MemDisk {
-    fn submit(&mut self, token: Token, txn: Transaction) {
+    fn submit(&mut self, token: Token, txn: Transaction, _: &KnownCrcs) {
         match self.store.apply(&txn) {
             // Transactions after a refused one may depend on it.
             _ if self.failed => {}
@@ -199,8 +199,8 @@ impl Disk for MemDisk {
 }
 
 impl<D: Disk + ?Sized> Disk for Box<D> {
-    fn submit(&mut self, token: Token, txn: Transaction) {
-        (**self).submit(token, txn);
+    fn submit(&mut self, token: Token, txn: Transaction, known: &KnownCrcs) {
+        (**self).submit(token, txn, known);
     }
 
     fn commit(&mut self) {

@@ -363,11 +363,11 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     fn perform(&mut self, effect: Effect) {
         match effect {
-            Effect::Submit { token, txn } => {
+            Effect::Submit { token, txn, known } => {
                 let bytes = txn.data_len();
                 self.gathered_bytes += bytes;
                 self.group_commit.submitted(self.mono, bytes, self.shell.uncommitted(), || self.cpu.is_busy());
-                self.disk.submit(token, txn);
+                self.disk.submit(token, txn, &known);
             }
             Effect::Compress(pools) => self.disk.set_compression(pools),
             Effect::CacheBytes(bytes) => self.disk.set_cache_bytes(bytes),

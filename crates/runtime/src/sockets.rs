@@ -31,6 +31,8 @@ struct Socket {
 
 /// The maximum number of chunks in a vectored write.
 const SLICES: usize = 64;
+/// The most that is read at once, so that it is still in the processor's cache when it is summed.
+const READ_MAX: usize = 256 << 10;
 
 impl Socket {
     /// Reads once. `Ok(None)`: there is no data, and the socket becomes ready when there is.
@@ -39,8 +41,8 @@ impl Socket {
             return Ok(None);
         }
         buf.reserve(1);
-        let room = buf.capacity() - buf.len();
-        match SockRef::from(&self.stream).recv(buf.spare_capacity_mut()) {
+        let room = (buf.capacity() - buf.len()).min(READ_MAX);
+        match SockRef::from(&self.stream).recv(&mut buf.spare_capacity_mut()[..room]) {
             Ok(n) => {
                 // SAFETY: the kernel has initialised so many bytes of the spare capacity.
                 unsafe { buf.set_len(buf.len() + n) };

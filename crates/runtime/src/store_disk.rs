@@ -8,7 +8,7 @@ use bytes::Bytes;
 use node::Token;
 use os::{Access, Coll, ObjectRead, Payload, PoolCompression, ReadError, ScrubRead, Transaction};
 use store::{OpenError, Options, ReadRequest, Reader, RingReads, Scattered, Scrubbed, Store, StoreEvent};
-use types::{DataSegment, GHObject};
+use types::{DataSegment, GHObject, KnownCrcs};
 
 use crate::allocator;
 use crate::disk::{BulkRead, CompletionQueue, Completions, Disk, completions};
@@ -56,9 +56,9 @@ impl StoreDisk {
 }
 
 impl Disk for StoreDisk {
-    fn submit(&mut self, token: Token, txn: Transaction) {
+    fn submit(&mut self, token: Token, txn: Transaction, known: &KnownCrcs) {
         let Some(store) = self.store.as_ref().filter(|_| !self.failed) else { return };
-        if let Err(error) = store.submit_held(token.0, &txn) {
+        if let Err(error) = store.submit_held(token.0, &txn, known) {
             self.failed = true;
             self.completions.failed(error.to_string());
         }

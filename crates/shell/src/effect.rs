@@ -18,6 +18,8 @@ pub enum Effect {
     Submit {
         token: Token,
         txn: Transaction,
+        /// Of the message that has caused it, so that the store need not sum its data again.
+        known: types::KnownCrcs,
     },
     /// See [`node::Output::Compress`].
     Compress(PoolCompression),

@@ -37,7 +37,7 @@ use messages::{Body, DecodeError, Message, MessageFrame};
 use msgr::{Action, AuthVerdict, ConnKey, Credentials, Event, LinkError, Messenger, TxQueue};
 use node::{AuthReply, ConnId, Dest, Endpoint, Input, Level, Node, Now, OpenFiles, Output, Peer, Token};
 use os::ObjectRead;
-use types::{ENTITY_TYPE_CLIENT, EntityAddrVec, EntityName};
+use types::{ENTITY_TYPE_CLIENT, EntityAddrVec, EntityName, KnownCrcs};
 
 mod address;
 mod awaiting_commit;
@@ -328,6 +328,7 @@ impl<N: Node> Shell<N> {
     /// Lets the node handle an input, and performs its outputs. `observe` is called with them first.
     pub fn handle(&mut self, now: Now, store: &dyn ObjectRead, input: Input, observe: impl FnOnce(&[Output])) {
         let mut outputs = std::mem::take(&mut self.outputs);
+        let known = known_crcs(&input);
         self.node.handle(now, store, input, &mut outputs);
         observe(&outputs);
         // A message may precede the transaction that it has to wait for.
@@ -337,7 +338,7 @@ impl<N: Node> Shell<N> {
             }
         }
         for output in outputs.drain(..) {
-            self.perform(now.mono, output);
+            self.perform(now.mono, output, &known);
         }
         self.outputs = outputs;
         self.follow_protection();
@@ -633,7 +634,7 @@ impl<N: Node> Shell<N> {
         self.effects.pop_front()
     }
 
-    fn perform(&mut self, now: Duration, output: Output) {
+    fn perform(&mut self, now: Duration, output: Output, known: &KnownCrcs) {
         let effect = match output {
             Output::Send { to, msg, after } => return self.send(now, to, msg, after),
             Output::Close { conn } => return self.close(conn),
@@ -641,7 +642,7 @@ impl<N: Node> Shell<N> {
             Output::Identity { name, global_id } => return self.set_identity(name, global_id),
             Output::AuthReply { conn, reply } => return self.auth_reply(now, conn, reply),
             Output::MonitorKey(key) => return self.use_credentials(now, &Credentials::Monitor(key.into())),
-            Output::Submit { token, txn } => Effect::Submit { token, txn },
+            Output::Submit { token, txn } => Effect::Submit { token, txn, known: known.clone() },
             Output::Compress(pools) => Effect::Compress(pools),
             Output::CacheBytes(bytes) => Effect::CacheBytes(bytes),
             Output::Compact => Effect::Compact,
@@ -745,6 +746,15 @@ impl<N: Node> Shell<N> {
             AuthReply::Bad { errno } => AuthVerdict::Bad { result: -errno.abs() },
         };
         self.authenticated(now, conn, verdict);
+    }
+}
+
+/// The checksums of a write's data. One that has to wait in the node is summed again by the store.
+fn known_crcs(input: &Input) -> KnownCrcs {
+    match input {
+        Input::Message { msg: Message { body: Body::MOSDOp(m), .. }, .. } => m.known_crcs.clone(),
+        Input::Message { msg: Message { body: Body::MOSDRepOp(m), .. }, .. } => m.data.known_crcs(),
+        _ => KnownCrcs::NONE,
     }
 }
 

@@ -13,7 +13,7 @@ use os::{
 use sorted::SortedMap;
 use store::sim::{CrashLoss, SimDisk};
 use store::{BlockDevice, Options, Reader, Role, Scattered, Scrubbed, Store, Superblock};
-use types::{GHObject, Uuid};
+use types::{GHObject, KnownCrcs, Uuid};
 
 use crate::corruption::{Allowed, CorruptObjects};
 use crate::rng::Rng;
@@ -43,7 +43,7 @@ pub trait SimStore {
     fn prefetch(&self, _accesses: &[Access]) {}
     /// Compresses data that is about to be submitted.
     fn precompress(&self, _payloads: &Arc<[Payload]>) {}
-    fn submit(&mut self, token: Token, txn: Transaction);
+    fn submit(&mut self, token: Token, txn: Transaction, known: &KnownCrcs);
     /// Sets how later data is compressed.
     fn set_compression(&mut self, _pools: PoolCompression) {}
     /// Lets one of the next commits compact the metadata.
@@ -137,7 +137,7 @@ impl SimStore for ModelDisk {
         Some(&self.durable)
     }
 
-    fn submit(&mut self, token: Token, mut txn: Transaction) {
+    fn submit(&mut self, token: Token, mut txn: Transaction, _: &KnownCrcs) {
         self.writes.share(&mut txn);
         self.visible.apply_in_place(&txn).expect(VALID);
         if self.has_size {
@@ -291,8 +291,8 @@ impl SimStore for StoreDisk {
         self.store().1.precompress(payloads);
     }
 
-    fn submit(&mut self, token: Token, txn: Transaction) {
-        self.store().0.submit(token.0, &txn).expect(VALID);
+    fn submit(&mut self, token: Token, txn: Transaction, known: &KnownCrcs) {
+        self.store().0.submit_held(token.0, &txn, known).expect(VALID);
         self.pending += 1;
     }
 

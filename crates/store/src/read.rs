@@ -9,7 +9,7 @@ use types::{DataSegment, GHObject, IntervalSet};
 
 use crate::alloc::{Phys, Run};
 use crate::buffers::ReadBuffer;
-use crate::crc::{crc32c, crc32c_of_blocks};
+use crate::crc::crc32c;
 use crate::device::DIRECT_READ;
 use crate::extent::Extent;
 use crate::freed::FreedMark;
@@ -85,7 +85,10 @@ pub const WRONG_CRC: &str = "crc32c is";
 /// The checksum of these blocks together, unless one is a hole or compressed.
 fn stored_crc(blocks: &[Block]) -> Option<u32> {
     let crc_of = |block: &Block| if let Block::Plain { crc, .. } = block { Some(*crc) } else { None };
-    blocks.iter().all(|block| crc_of(block).is_some()).then(|| crc32c_of_blocks(blocks.iter().filter_map(crc_of)))
+    blocks
+        .iter()
+        .all(|block| crc_of(block).is_some())
+        .then(|| types::crc32c_of_blocks(blocks.iter().filter_map(crc_of)))
 }
 
 /// Checks the data of blocks that are not compressed.

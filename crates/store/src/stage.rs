@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use os::{ApplyError, Coll, OBJECT_SIZE_MAX, Transaction, TxOp};
-use types::{GHObject, PoolId, op_flag};
+use types::{GHObject, KnownCrcs, PoolId, op_flag};
 
 pub use self::changes::Changes;
 use self::data::PieceIndex;
@@ -138,6 +138,7 @@ pub struct Stage<'a> {
     is_for_osd: bool,
     /// The current operation writes a few whole blocks that need not stay in the page cache.
     is_small_uncached: bool,
+    known: &'a KnownCrcs,
     effort: Effort,
 }
 
@@ -152,8 +153,8 @@ pub enum Effort {
 /// What a transaction does.
 #[derive(Debug, Clone, Copy)]
 pub enum Task<'a> {
-    /// Operations, and what of their data is compressed.
-    Apply(&'a Transaction, &'a PackedWrites, Effort),
+    /// Operations, what of their data is compressed, and what is summed already.
+    Apply(&'a Transaction, &'a PackedWrites, &'a KnownCrcs, Effort),
     Defragment(&'a Scattered),
 }
 
@@ -179,11 +180,12 @@ impl<'a> Stage<'a> {
             unpacked: None,
             is_for_osd: false,
             is_small_uncached: false,
+            known: &KnownCrcs::NONE,
             effort: Effort::Least,
         };
         let done = match task {
-            Task::Apply(txn, packed, effort) => {
-                stage.effort = effort;
+            Task::Apply(txn, packed, known, effort) => {
+                (stage.known, stage.effort) = (known, effort);
                 stage.apply_all(&txn.ops, packed).and_then(|()| stage.unpack_cloned_parts())
             }
             Task::Defragment(scattered) => stage.move_blocks(scattered),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use os::{PoolCompression, Transaction};
 use sorted::SortedMap;
-use types::Uuid;
+use types::{KnownCrcs, Uuid};
 
 use crate::alloc::BLOCKS_MAX;
 use crate::commit::{Committer, log_bytes};
@@ -463,7 +463,7 @@ impl Store {
     /// # Errors
     /// Nothing of a refused transaction is visible.
     pub fn submit(&self, token: u64, txn: &Transaction) -> Result<(), SubmitError> {
-        self.submit_held(token, txn)?;
+        self.submit_held(token, txn, &KnownCrcs::NONE)?;
         self.release();
         Ok(())
     }
@@ -485,11 +485,11 @@ impl Store {
     }
 
     /// As [`Store::submit`], but the transaction is only committed after the next [`Store::release`], so that several
-    /// transactions share a sync.
+    /// transactions share a sync. Blocks whose checksums are `known` are not summed again.
     ///
     /// # Errors
     /// As [`Store::submit`].
-    pub fn submit_held(&self, token: u64, txn: &Transaction) -> Result<(), SubmitError> {
+    pub fn submit_held(&self, token: u64, txn: &Transaction, known: &KnownCrcs) -> Result<(), SubmitError> {
         let packed = self.reader.shared.pack(txn);
         let shared = &self.reader.shared;
         if let Some(growth) = &self.growth {
@@ -503,7 +503,7 @@ impl Store {
             reclaim(is_stuck)?;
             self.await_merges(&|| shared.is_merge_urgent())?;
         }
-        match self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Full)) {
+        match self.try_submit(Some(token), Task::Apply(txn, &packed, known, Effort::Full)) {
             Err(SubmitError::NoSpace { .. }) => (),
             other => return other,
         }
@@ -518,7 +518,7 @@ impl Store {
         let used = || shared.read_state().alloc.lock().used();
         loop {
             let before = used();
-            let result = self.try_submit(Some(token), Task::Apply(txn, &packed, Effort::Least));
+            let result = self.try_submit(Some(token), Task::Apply(txn, &packed, known, Effort::Least));
             if !is_raw || !matches!(result, Err(SubmitError::NoSpace { .. })) {
                 return result;
             }
@@ -831,6 +831,25 @@ mod tests {
     }
 
     #[test]
+    fn a_block_keeps_the_checksum_with_which_it_arrived_so_a_later_change_is_found() {
+        let (coll, (_, _, store)) = (Coll::Meta, empty_store());
+        store.submit(0, &Transaction { ops: vec![TxOp::MkColl { coll, bits: 0 }] }).unwrap();
+        let arrived: Vec<u8> = (0..200_000).map(|i| (i % 251) as u8).collect();
+        // Only at offsets that fit do the blocks of the store coincide with those that were summed.
+        for (n, (off, is_changed, is_read)) in (0..).zip([(100, false, true), (101, false, true), (100, true, false)]) {
+            let (mut crcs, mut data) = (types::BlockCrcs::new(100), arrived.clone());
+            crcs.catch_up(&arrived);
+            data[50_000] ^= u8::from(is_changed);
+            let segment = types::DataSegment::received_in_blocks(data.into(), None, crcs);
+            let ops = vec![TxOp::Write { coll, oid: object(n), off, data: segment.to_bytes(), fadvise: 0 }];
+            store.submit_held(0, &Transaction { ops }, &segment.known_crcs()).unwrap();
+            store.commit_step().unwrap();
+            let read = store.read(coll, &object(n), off, u64::MAX);
+            assert!(read.ok() == is_read.then(|| Some(arrived.clone().into())), "case {n}");
+        }
+    }
+
+    #[test]
     fn an_operation_is_refused_if_the_one_before_removed_its_collection() {
         let (coll, (_, _, store)) = (Coll::Meta, empty_store());
         let (touch, remove) = (TxOp::Touch { coll, oid: object(0) }, TxOp::Remove { coll, oid: object(0) });
@@ -933,7 +952,9 @@ mod tests {
         let (report, events) = std::sync::mpsc::channel();
         Store::mkfs(&dir, &Geometry::new(Uuid::from_random([3; 16]), 64 << 20), [].into()).unwrap();
         let store = Store::open(&dir, Options::default(), move |event| drop(report.send(event))).unwrap();
-        store.submit_held(7, &Transaction { ops: vec![TxOp::MkColl { coll: Coll::Meta, bits: 0 }] }).unwrap();
+        store
+            .submit_held(7, &Transaction { ops: vec![TxOp::MkColl { coll: Coll::Meta, bits: 0 }] }, &KnownCrcs::NONE)
+            .unwrap();
         let applying = store.reader.shared.write_state();
         store.release();
         let event = events.recv_timeout(Duration::from_secs(20));

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
+use crate::block_crcs::BlockCrcs;
 use crate::crc::{crc32c, crc32c_continued};
 
 /// Bytes in one or several buffers. Segments with the same bytes are equal, however they are divided.
@@ -26,11 +27,12 @@ struct Part {
     bytes: Bytes,
     /// With a seed of all ones.
     crc: OnceLock<u32>,
+    blocks: BlockCrcs,
 }
 
 impl Part {
     fn new(bytes: Bytes, crc: Option<u32>) -> Self {
-        Self { bytes, crc: crc.map_or_else(OnceLock::new, OnceLock::from) }
+        Self { bytes, crc: crc.map_or_else(OnceLock::new, OnceLock::from), blocks: BlockCrcs::default() }
     }
 
     fn crc32c(&self, seed: u32) -> u32 {
@@ -44,10 +46,15 @@ impl DataSegment {
 
     /// A segment that has arrived or was read, with its `crc32c(u32::MAX, _)` if that was verified.
     pub fn received(bytes: Bytes, crc: Option<u32>) -> Self {
+        Self::received_in_blocks(bytes, crc, BlockCrcs::default())
+    }
+
+    /// The same, with the checksums of its blocks.
+    pub fn received_in_blocks(bytes: Bytes, crc: Option<u32>, blocks: BlockCrcs) -> Self {
         if bytes.len() < Self::SHARED_MIN {
             return bytes.into();
         }
-        Self(Buffers::Shared([Part::new(bytes, crc)].into()))
+        Self(Buffers::Shared([Part { blocks, ..Part::new(bytes, crc) }].into()))
     }
 
     /// One part after the other, without a copy. Each is summed at most once, for all clones, and not at all if `known` has
@@ -154,6 +161,13 @@ impl KnownCrcs {
     /// The same as [`crc32c`], for any data.
     pub fn crc32c(&self, seed: u32, data: &[u8]) -> u32 {
         self.find(data).map_or_else(|| crc32c(seed, data), |part| part.crc32c(seed))
+    }
+
+    /// The inverted checksum of a block, as stores have it, if it was computed when the block arrived.
+    pub fn of_block(&self, block: &[u8]) -> Option<u32> {
+        let in_part =
+            |part: &Part| part.blocks.get(block.as_ptr().addr().checked_sub(part.bytes.as_ptr().addr())?, block.len());
+        self.0.as_ref()?.iter().find_map(in_part)
     }
 
     fn find(&self, data: &[u8]) -> Option<&Part> {

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod addr;
+mod block_crcs;
 pub mod command;
 pub mod conf;
 pub mod counters;
@@ -53,6 +54,7 @@ pub mod version;
 mod zeros;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};
+pub use block_crcs::{BlockCrcs, crc32c_of_blocks};
 pub use crc::{crc32c, crc32c_continued, crc32c_zeros};
 pub use data_segment::{DataSegment, KnownCrcs};
 pub use dumps::pg_autoscale_mode_name;

@@ -174,6 +174,24 @@ fn an_aborted_frame_is_skipped() {
     assert_eq!(error, ProtocolError::LateStatus { tag: Tag::Message, status: 7 });
 }
 
+#[test]
+fn large_data_is_verified_after_an_aborted_frame_and_without_a_header() {
+    for header in [&[1; 41][..], &[]] {
+        let [mut aborted, complete] = [251, 241].map(|period| {
+            let data: bytes::Bytes = (0..100_000).map(|i| (i % period) as u8).collect();
+            let (mut tx, message) =
+                (TxQueue::default(), msgr::MessageFrame { data: data.into(), ..Default::default() });
+            put_frame(&mut tx, Codec::CrcRev1, Tag::Message, header, Some(&message));
+            tx.take_all().to_vec()
+        });
+        let status = aborted.len() - 13;
+        aborted[status] = 0x01;
+        let mut reader = FrameReader::new(Limits::default());
+        reader.extend(&[aborted, complete].concat());
+        assert_eq!(reader.next_frame().unwrap().unwrap().segments[3][241], 0);
+    }
+}
+
 /// Recorded frames with bytes changed at random, their checksums made right again: decoding gives a
 /// value or an error, and never panics.
 #[test]

@@ -9,7 +9,7 @@ use messages::{MOSDOp, MOSDOpReply, Message, OpResult};
 use node::{Dest, Endpoint, Input, Output, Token};
 use os::{Access, Coll, MemStore, ObjectRead, ReadError, ReadThrough, Residency, ScrubRead, Transaction};
 use runtime::{BulkRead, Disk, completions};
-use types::{EntityName, GHObject, HObject, OsdOp, op};
+use types::{EntityName, GHObject, HObject, KnownCrcs, OsdOp, op};
 
 use crate::scripted::{Running, Start, reply};
 
@@ -58,7 +58,7 @@ impl BulkRead for ColdDisk {
 }
 
 impl Disk for ColdDisk {
-    fn submit(&mut self, _: Token, _: Transaction) {
+    fn submit(&mut self, _: Token, _: Transaction, _: &KnownCrcs) {
         unreachable!()
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use node::{Dest, Endpoint, Input, Output, Token};
 use os::{Coll, ObjectRead, ReadError, Transaction};
 use runtime::{BulkRead, Disk, MemDisk, completions};
-use types::{EntityAddrVec, EntityName, GHObject};
+use types::{EntityAddrVec, EntityName, GHObject, KnownCrcs};
 
 use crate::scripted::{Running, Start, data_of, message, reply};
 
@@ -109,8 +109,8 @@ struct SlowDisk {
 }
 
 impl Disk for SlowDisk {
-    fn submit(&mut self, token: Token, txn: Transaction) {
-        self.inner.submit(token, txn);
+    fn submit(&mut self, token: Token, txn: Transaction, known: &KnownCrcs) {
+        self.inner.submit(token, txn, known);
         self.submitted.send(token).unwrap();
     }
 

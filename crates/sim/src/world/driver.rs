@@ -8,7 +8,7 @@ use node::{Input, Level, Token};
 use os::{ColdStore, Coll, ObjectRead, ScrubRead, Transaction};
 use shell::{Dropped, Effect, LinkId, PrefetchId, Step};
 use store::Scattered;
-use types::GHObject;
+use types::{GHObject, KnownCrcs};
 
 use super::faults::Loss;
 use super::{Event, HostId, World};
@@ -170,7 +170,7 @@ impl World {
 
     fn perform(&mut self, host: HostId, effect: Effect) {
         match effect {
-            Effect::Submit { token, txn } => self.submit(host, token, txn),
+            Effect::Submit { token, txn, known } => self.submit(host, token, txn, &known),
             Effect::Compress(pools) => self.hosts[host].disk.set_compression(pools),
             // Simulated stores keep their tiny caches, so that rows are read again.
             Effect::CacheBytes(_) => {}
@@ -241,8 +241,8 @@ impl World {
 
     // --- disks
 
-    fn submit(&mut self, host: HostId, token: Token, txn: Transaction) {
-        self.hosts[host].disk.submit(token, txn);
+    fn submit(&mut self, host: HostId, token: Token, txn: Transaction, known: &KnownCrcs) {
+        self.hosts[host].disk.submit(token, txn, known);
         self.plan_commit(host);
     }
 

@@ -140,7 +140,9 @@ impl Stage<'_> {
             let (start, stop) = (off.max(i * BLOCK), end.min((i + 1) * BLOCK));
             let part = (start - off) as usize..(stop - off) as usize;
             if stop - start == BLOCK {
-                self.set_block(onode, i, Block::Plain { phys, crc: crc32c(&data[part.clone()]) })?;
+                let block = &data[part.clone()];
+                let crc = self.known.of_block(block).unwrap_or_else(|| crc32c(block));
+                self.set_block(onode, i, Block::Plain { phys, crc })?;
                 blocks += 1;
                 if run.1 == 0 || end - stop < BLOCK {
                     let data = data.slice(part.end - (blocks * BLOCK) as usize..part.end);
