@@ -41,7 +41,9 @@ class Space:
     def __init__(self, kinds: list[str]) -> None:
         # The hosts end with this process, even if that is killed.
         args = ["setpriv", "--pdeathsig", "KILL", "unshare", *("--" + kind for kind in kinds), "--kill-child", "--fork"]
-        self.process = subprocess.Popen([*args, "/usr/bin/python3", "-c", INIT], stdout=subprocess.PIPE, text=True)
+        args += ["/usr/bin/python3", "-c", INIT]
+        # Not in the current folder: commands would prefer a `spirula-data` there to the host's cluster.
+        self.process = subprocess.Popen(args, stdout=subprocess.PIPE, text=True, cwd="/")
         assert self.process.stdout and self.process.stdout.readline(), "no namespaces can be made here"
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
         self.pid = children[0]
