@@ -57,11 +57,13 @@ impl Pg {
 
     /// About how much memory it takes to know which objects this copy lacks and, on a primary, which the others do.
     pub fn missing_bytes(&self) -> usize {
-        /// For an entry of a missing set, and for one with the locations of an object.
-        const ENTRY_BYTES: usize = 192;
-        let of_primary =
-            |p: &Primary| p.missing_loc.all().len() + p.peers.missing.values().map(Missing::len).sum::<usize>();
-        (self.pg.missing.len() + self.primary().map_or(0, of_primary)) * ENTRY_BYTES
+        const ENTRY_BYTES: usize = 176;
+        const LOCATIONS_BYTES: usize = 72;
+        let of_primary = |p: &Primary| {
+            let entries: usize = p.peers.missing.values().map(Missing::len).sum();
+            entries * ENTRY_BYTES + p.missing_loc.all().len() * LOCATIONS_BYTES
+        };
+        self.pg.missing.len() * ENTRY_BYTES + self.primary().map_or(0, of_primary)
     }
 
     /// About how much memory its log takes.

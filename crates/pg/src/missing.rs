@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{EVersion, HObject, LogEntry, MissingItem, PgMissing};
+use types::{EVersion, HObject, LogEntry, MissingItem, MissingObject, PgMissing};
 
 /// The missing set of one copy, and which parts of it have to be stored. It includes deletes that were not carried out
 /// (`may_include_deletes`, as in all clusters since luminous).
@@ -52,12 +52,17 @@ impl Missing {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&HObject, &MissingItem)> {
+        self.objects().map(MissingObject::as_pair)
+    }
+
+    /// The same in the form that other indexes can share.
+    pub fn objects(&self) -> impl Iterator<Item = &MissingObject> {
         self.set.items().iter()
     }
 
     /// The first missing object that is not before `from`.
     pub fn first_from(&self, from: &HObject) -> Option<&HObject> {
-        self.set.items().range(from..).next().map(|(o, _)| o)
+        self.set.items().range::<HObject, _>(from..).next().map(MissingObject::oid)
     }
 
     /// Missing objects in the order of the versions that are needed.
@@ -74,7 +79,7 @@ impl Missing {
     ) -> impl Iterator<Item = &'a HObject> + use<'a> {
         let mut rest = self.set.by_version_from(*first).peekable();
         while let Some((version, _)) = rest.next_if(|(_, soid)| skips(soid)) {
-            *first = *version;
+            *first = version;
         }
         rest.map(|(_, soid)| soid)
     }
@@ -134,7 +139,7 @@ impl Missing {
     /// Empties the set.
     pub fn clear(&mut self) {
         if !self.is_remote {
-            self.changed.extend(self.set.items().keys().cloned());
+            self.changed.extend(self.set.items().iter().map(|object| object.oid().clone()));
         }
         self.set = PgMissing::default();
     }
@@ -181,8 +186,8 @@ impl Missing {
         let mut set = Vec::new();
         let mut gone = Vec::new();
         for soid in std::mem::take(&mut self.changed) {
-            match self.set.items().get_key_value(&soid) {
-                Some(kv) => set.push(kv),
+            match self.set.items().get(&soid) {
+                Some(object) => set.push(object.as_pair()),
                 None => gone.push(soid),
             }
         }

@@ -10,27 +10,29 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use sorted::{SortedMap, SortedSet};
-use types::{EVersion, HObject, MissingItem, OsdId, PgInfo};
+use types::{EVersion, HObject, MissingItem, MissingObject, OsdId, PgInfo};
 
 use crate::log::PgLog;
 use crate::missing::Missing;
 
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Default)]
 pub struct MissingLoc {
-    objects: BTreeMap<HObject, Needed>,
+    /// Most keys share their memory with a missing set.
+    objects: BTreeMap<MissingObject, Needed>,
     counts: Counts,
 }
 
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Default)]
 struct Needed {
-    item: MissingItem,
+    /// As in its key.
+    is_delete: bool,
     locations: SortedSet<OsdId>,
     /// Few objects have any.
     failures: Option<Box<Failures>>,
 }
 
 /// What attempts to read an object have shown.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Default)]
 struct Failures {
     /// Copies that turned out not to hold it.
     ruled_out: SortedSet<OsdId>,
@@ -44,7 +46,7 @@ struct Failures {
 
 impl Needed {
     fn is_unfound(&self) -> bool {
-        !self.item.is_delete && self.locations.is_empty()
+        !self.is_delete && self.locations.is_empty()
     }
 
     fn failures(&self) -> &Failures {
@@ -103,9 +105,9 @@ impl MissingLoc {
 
     /// Adds what one member of the acting set lacks.
     pub fn add_active_missing(&mut self, missing: &Missing) {
-        for (soid, item) in missing.iter() {
-            if self.needs(soid).is_none_or(|known| item.need > known.need) {
-                self.need(soid, item.clone());
+        for key in missing.objects() {
+            if self.needs(key.oid()).is_none_or(|known| key.item().need > known.need) {
+                self.put(key.clone());
             }
         }
     }
@@ -118,12 +120,12 @@ impl MissingLoc {
     /// Adds a copy as a source for the objects that it has. Whether there was any new one.
     pub fn add_source(&mut self, osd: OsdId, info: &PgInfo, missing: &Missing, log: &PgLog) -> bool {
         let mut found = false;
-        for (soid, object) in &mut self.objects {
+        for (key, object) in &mut self.objects {
+            let (soid, item) = key.as_pair();
             // It must have reached the version, and have the object (Ceph: add_source_info).
-            let holds = has_reached(info, soid, object.item.need, log)
-                && *soid <= info.last_backfill
-                && !missing.contains(soid);
-            if holds && !object.item.is_delete {
+            let holds =
+                has_reached(info, soid, item.need, log) && *soid <= info.last_backfill && !missing.contains(soid);
+            if holds && !item.is_delete {
                 found |= self.counts.change(object, |object| object.locations.insert(osd));
             }
         }
@@ -136,8 +138,8 @@ impl MissingLoc {
             return false;
         }
         let mut found = false;
-        for (soid, object) in self.objects.iter_mut().filter(|(_, object)| object.is_unfound()) {
-            if !object.failures().ruled_out.contains(&osd) && may_hold(soid, object.item.need) {
+        for (key, object) in self.objects.iter_mut().filter(|(_, object)| object.is_unfound()) {
+            if !object.failures().ruled_out.contains(&osd) && may_hold(key.oid(), key.item().need) {
                 found |= self.counts.change(object, |object| object.locations.insert(osd));
             }
         }
@@ -235,23 +237,29 @@ impl MissingLoc {
 
     /// This version of the object is needed.
     pub fn need(&mut self, soid: &HObject, item: MissingItem) {
-        let object = self.objects.entry(soid.clone()).and_modify(|known| self.counts.remove(known)).or_default();
-        object.item = item;
-        self.counts.add(object);
+        self.put(MissingObject::new(soid.clone(), item));
+    }
+
+    fn put(&mut self, key: MissingObject) {
+        // An insertion alone would keep the old key.
+        let known = self.objects.remove(&key).inspect(|known| self.counts.remove(known));
+        let object = Needed { is_delete: key.item().is_delete, ..known.unwrap_or_default() };
+        self.counts.add(&object);
+        self.objects.insert(key, object);
     }
 
     pub fn needs(&self, soid: &HObject) -> Option<&MissingItem> {
-        self.objects.get(soid).map(|object| &object.item)
+        self.objects.get_key_value(soid).map(|(key, _)| key.item())
     }
 
     pub fn all(&self) -> impl ExactSizeIterator<Item = (&HObject, &MissingItem)> {
-        self.objects.iter().map(|(soid, object)| (soid, &object.item))
+        self.objects.keys().map(MissingObject::as_pair)
     }
 
     /// The clones of a head that are needed.
     pub fn clones_of<'a>(&'a self, head: &'a HObject) -> impl Iterator<Item = (&'a HObject, &'a MissingItem)> {
         let before = self.objects.range(head.with_snap(0)..head.clone());
-        before.filter(|(soid, _)| soid.is_same_family(head)).map(|(soid, object)| (soid, &object.item))
+        before.map(|(key, _)| key.as_pair()).filter(|(soid, _)| soid.is_same_family(head))
     }
 
     pub fn locations(&self, soid: &HObject) -> impl Iterator<Item = OsdId> {
@@ -276,9 +284,10 @@ impl MissingLoc {
     }
 
     pub fn unfound_after(&self, after: Option<&HObject>) -> impl Iterator<Item = &HObject> + use<'_> {
-        let later = self.objects.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let later =
+            self.objects.range::<HObject, _>((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         let unfound = later.filter(|(_, object)| object.is_unfound());
-        unfound.map(|(soid, _)| soid).take(self.counts.unfound)
+        unfound.map(|(key, _)| key.oid()).take(self.counts.unfound)
     }
 
     pub fn num_unfound(&self) -> usize {
@@ -296,6 +305,16 @@ pub(crate) fn has_reached(info: &PgInfo, soid: &HObject, version: EVersion, log:
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_object_that_is_needed_in_another_version_keeps_its_locations() {
+        let (mut loc, soid) = (MissingLoc::default(), HObject::default());
+        let item = |version| MissingItem { need: EVersion::new(1, version), ..MissingItem::default() };
+        loc.need(&soid, item(1));
+        loc.add_location(&soid, 3);
+        loc.need(&soid, item(2));
+        assert_eq!((loc.needs(&soid), loc.locations(&soid).collect()), (Some(&item(2)), vec![3]));
+    }
 
     #[test]
     fn the_counts_are_those_of_the_objects_after_any_change() {

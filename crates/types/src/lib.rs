@@ -69,7 +69,7 @@ pub use ids::{
 pub use interval_set::IntervalSet;
 pub use message_frame::MessageFrame;
 pub use mgr_map::{MgrMap, MgrModule, MgrStandby};
-pub use missing::{MissingItem, PgMissing};
+pub use missing::{MissingItem, MissingObject, PgMissing};
 pub use mon_map::{MonFeatures, MonInfo, MonMap};
 pub use object::{
     ObjectInfo, ObjectLocator, ObjectManifest, RequestRedirect, SnapContext, SnapSet, WatchInfo, WatcherSilence,

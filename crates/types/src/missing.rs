@@ -1,11 +1,13 @@
 //! Which objects of a PG are missing on a member, and in which version.
 //!
-//! Invariant: `rmissing` contains exactly the `need` of each item, with its object. It gives the order of recovery and
-//! is not encoded.
+//! Invariant: `rmissing` has the same objects as `items`. It gives the order of recovery and is not encoded.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
+use triomphe::Arc;
 
 use crate::features;
 use crate::hobject::HObject;
@@ -54,29 +56,80 @@ impl Decode for MissingItem {
     }
 }
 
+/// An object with what is missing of it, compared by the object alone.
+///
+/// Clones share their memory: a primary has each in three indexes, and an OSD may have hundreds of thousands.
+#[derive(Debug, Clone)]
+pub struct MissingObject(Arc<(HObject, MissingItem)>);
+
+impl MissingObject {
+    pub fn new(oid: HObject, item: MissingItem) -> Self {
+        Self(Arc::new((oid, item)))
+    }
+
+    pub fn oid(&self) -> &HObject {
+        &self.0.0
+    }
+
+    pub fn item(&self) -> &MissingItem {
+        &self.0.1
+    }
+
+    pub fn as_pair(&self) -> (&HObject, &MissingItem) {
+        (self.oid(), self.item())
+    }
+}
+
+impl Borrow<HObject> for MissingObject {
+    fn borrow(&self) -> &HObject {
+        self.oid()
+    }
+}
+
+impl Ord for MissingObject {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.oid().cmp(other.oid())
+    }
+}
+
+impl PartialOrd for MissingObject {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for MissingObject {
+    fn eq(&self, other: &Self) -> bool {
+        self.oid() == other.oid()
+    }
+}
+
+impl Eq for MissingObject {}
+
 /// `pg_missing_t`.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct PgMissing {
-    items: BTreeMap<HObject, MissingItem>,
+    items: BTreeSet<MissingObject>,
     /// By needed version. Two objects can need the same one: they may have been written in PGs that were merged later.
     /// (Ceph: `rmissing`, which loses one of them then.)
-    rmissing: BTreeSet<(EVersion, HObject)>,
+    rmissing: BTreeSet<(EVersion, MissingObject)>,
     pub may_include_deletes: bool,
 }
 
 impl PgMissing {
-    pub fn items(&self) -> &BTreeMap<HObject, MissingItem> {
+    pub fn items(&self) -> &BTreeSet<MissingObject> {
         &self.items
     }
 
     /// Sorted by the needed version.
     pub fn by_version(&self) -> impl Iterator<Item = &HObject> {
-        self.rmissing.iter().map(|(_, oid)| oid)
+        self.rmissing.iter().map(|(_, object)| object.oid())
     }
 
     /// The same from this version on, with the versions.
-    pub fn by_version_from(&self, first: EVersion) -> impl Iterator<Item = &(EVersion, HObject)> {
-        self.rmissing.range((first, HObject::min())..)
+    pub fn by_version_from(&self, first: EVersion) -> impl Iterator<Item = (EVersion, &HObject)> {
+        let smallest = MissingObject::new(HObject::min(), MissingItem::default());
+        self.rmissing.range((first, smallest)..).map(|(need, object)| (*need, object.oid()))
     }
 
     pub fn len(&self) -> usize {
@@ -88,11 +141,11 @@ impl PgMissing {
     }
 
     pub fn get(&self, oid: &HObject) -> Option<&MissingItem> {
-        self.items.get(oid)
+        self.items.get(oid).map(MissingObject::item)
     }
 
     pub fn is_missing(&self, oid: &HObject) -> bool {
-        self.items.contains_key(oid)
+        self.items.contains(oid)
     }
 
     /// The oldest version that is missing.
@@ -105,25 +158,25 @@ impl PgMissing {
     }
 
     fn put(&mut self, oid: &HObject, item: MissingItem) {
-        let need = item.need;
-        if let Some(old) = self.items.insert(oid.clone(), item) {
-            self.rmissing.remove(&(old.need, oid.clone()));
+        let object = MissingObject::new(oid.clone(), item);
+        if let Some(old) = self.items.replace(object.clone()) {
+            self.rmissing.remove(&(old.item().need, old));
         }
-        self.rmissing.insert((need, oid.clone()));
+        self.rmissing.insert((object.item().need, object));
     }
 
     /// Adds the effect of a log entry that this member has not applied (Ceph: `add_next_event`).
     pub fn add_next_event(&mut self, e: &LogEntry) {
-        let old = self.items.get(&e.soid).cloned();
+        let old = self.get(&e.soid);
         let is_new = e.prior_version.is_zero() || e.is_clone();
-        let mut item = match &old {
+        let mut item = match old {
             Some(old) if !is_new => old.clone(),
             _ => MissingItem { have: if is_new { EVersion::ZERO } else { e.prior_version }, ..MissingItem::default() },
         };
         item.need = e.version;
         item.is_delete = e.is_delete();
         // A write that was based on an outdated copy: the entries before it do not lead to the new version.
-        let skips_writes = old.as_ref().is_some_and(|old| old.need != e.prior_version);
+        let skips_writes = old.is_some_and(|old| old.need != e.prior_version);
         if is_new || e.is_lost_revert() || skips_writes {
             item.clean_regions.mark_fully_dirty();
         } else {
@@ -144,27 +197,26 @@ impl PgMissing {
     }
 
     pub fn revise_have(&mut self, oid: &HObject, have: EVersion) {
-        if let Some(item) = self.items.get_mut(oid) {
-            item.have = have;
+        if let Some(item) = self.get(oid) {
+            self.put(oid, MissingItem { have, ..item.clone() });
         }
     }
 
     pub fn mark_fully_dirty(&mut self, oid: &HObject) {
-        if let Some(item) = self.items.get_mut(oid) {
-            item.clean_regions.mark_fully_dirty();
+        if let Some(item) = self.get(oid) {
+            self.add(oid, item.need, item.have, item.is_delete);
         }
     }
 
-    pub fn remove(&mut self, oid: &HObject) -> Option<MissingItem> {
-        let item = self.items.remove(oid)?;
-        self.rmissing.remove(&(item.need, oid.clone()));
-        Some(item)
+    /// Returns whether it was missing.
+    pub fn remove(&mut self, oid: &HObject) -> bool {
+        self.items.take(oid).is_some_and(|object| self.rmissing.remove(&(object.item().need, object)))
     }
 
     /// Removes the object once it has been recovered in that version or a newer one (Ceph: `got`).
     pub fn got(&mut self, oid: &HObject, version: EVersion) -> bool {
         let enough = self.get(oid).is_some_and(|i| i.need <= version);
-        enough && self.remove(oid).is_some()
+        enough && self.remove(oid)
     }
 
     /// Frees unused memory: trees that have grown item by item are up to half empty.
@@ -179,10 +231,20 @@ impl PgMissing {
     }
 }
 
+impl PartialEq for PgMissing {
+    fn eq(&self, other: &Self) -> bool {
+        let pairs = self.items.iter().map(MissingObject::as_pair);
+        self.may_include_deletes == other.may_include_deletes
+            && pairs.eq(other.items.iter().map(MissingObject::as_pair))
+    }
+}
+
+impl Eq for PgMissing {}
+
 impl FromIterator<(HObject, MissingItem)> for PgMissing {
     fn from_iter<I: IntoIterator<Item = (HObject, MissingItem)>>(items: I) -> Self {
-        let items: BTreeMap<HObject, MissingItem> = items.into_iter().collect();
-        let rmissing = items.iter().map(|(oid, i)| (i.need, oid.clone())).collect();
+        let items: BTreeSet<_> = items.into_iter().map(|(oid, item)| MissingObject::new(oid, item)).collect();
+        let rmissing = items.iter().map(|object| (object.item().need, object.clone())).collect();
         Self { items, rmissing, may_include_deletes: false }
     }
 }
@@ -190,7 +252,11 @@ impl FromIterator<(HObject, MissingItem)> for PgMissing {
 impl Encode for PgMissing {
     fn encode(&self, e: &mut Encoder) {
         e.versioned(5, 2, |e| {
-            e.put(&self.items);
+            e.u32(u32::try_from(self.len()).expect("no map reaches 2^32 items"));
+            for object in &self.items {
+                e.put(object.oid());
+                e.put(object.item());
+            }
             e.bool(self.may_include_deletes);
         });
     }
@@ -200,7 +266,7 @@ impl Decode for PgMissing {
     const MIN_SIZE: usize = 6;
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         d.versioned("pg_missing_t", 5, |d, v| {
-            let items: BTreeMap<HObject, MissingItem> = d.get()?;
+            let items: Vec<(HObject, MissingItem)> = d.get()?;
             let mut missing: Self = items.into_iter().collect();
             missing.may_include_deletes = v >= 4 && d.bool()?;
             Ok(missing)
@@ -234,6 +300,16 @@ mod tests {
         assert_eq!(m.get(&oid).unwrap().have, EVersion::ZERO);
         assert!(!m.got(&oid, EVersion::new(1, 7)) && m.got(&oid, EVersion::new(1, 8)));
         assert!(m.is_empty() && m.by_version().next().is_none());
+    }
+
+    #[test]
+    fn a_change_does_not_reach_a_clone_of_the_set() {
+        let (mut m, oid) = (PgMissing::default(), HObject::default());
+        m.add(&oid, EVersion::new(1, 7), EVersion::ZERO, false);
+        let before = m.clone();
+        m.revise_have(&oid, EVersion::new(1, 3));
+        assert_eq!((before.have_old(&oid), m.have_old(&oid)), (EVersion::ZERO, EVersion::new(1, 3)));
+        assert!(m != before && m.by_version().eq(before.by_version()));
     }
 
     #[test]

@@ -250,7 +250,7 @@ fn unfound_objects_are_given_up_many_at_a_time() {
     });
     c.settle();
     let primary = c.leader();
-    assert!(c.pg(primary).unwrap().missing_bytes() > 300 * 3 * 150);
+    assert!(c.pg(primary).unwrap().missing_bytes() > 300 * (2 * 150 + 60), "two missing sets, and the locations");
     c.with_pg(primary, |pg, env| assert!(pg.mark_unfound_lost(env, pg::Lost::Revert).unwrap().contains("300")));
     assert_eq!(c.net.iter().filter(|(.., msg)| matches!(msg.body, Body::MOSDRepOp(_))).count(), 2);
     c.settle();
