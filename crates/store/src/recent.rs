@@ -14,8 +14,10 @@ pub type OnodeCache = Recent<Vec<u8>, Option<Arc<Onode>>>;
 /// By the number of the chunk row and the chunk's own.
 pub type ChunkCache = Recent<(u64, u64), Arc<Chunk>>;
 
-/// There are two generations: entries that are not used while the young one fills up are
-/// dropped.
+/// The most that a lower limit frees at once, which takes a few milliseconds.
+const FREED_AT_ONCE_MAX: usize = 16 << 20;
+
+/// There are two generations: entries that are not used while the young one fills up are dropped.
 #[derive(Debug)]
 pub struct Recent<K, V> {
     /// With the size of each entry, which takes several cache misses to compute.
@@ -24,6 +26,8 @@ pub struct Recent<K, V> {
     /// The generation before that. Freeing all of it at once would hold up every read and write.
     expired: IntoIter<K, (V, usize)>,
     young_bytes: usize,
+    /// Of the old and the expired entries.
+    older_bytes: usize,
     max_bytes: usize,
 }
 
@@ -61,12 +65,20 @@ impl MemBytes for Arc<Chunk> {
 
 impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
     pub fn new(max_bytes: usize) -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), expired: IntoIter::default(), young_bytes: 0, max_bytes }
+        let (young, old, expired) = (HashMap::new(), HashMap::new(), IntoIter::default());
+        Self { young, old, expired, young_bytes: 0, older_bytes: 0, max_bytes }
     }
 
-    /// A cache that has too much shrinks as it is used.
+    /// Frees the oldest entries beyond the limit, up to [`FREED_AT_ONCE_MAX`]; the rest goes as the cache is used.
     pub fn set_max_bytes(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes;
+        let kept = max_bytes.max(self.bytes().saturating_sub(FREED_AT_ONCE_MAX));
+        while self.bytes() > kept {
+            if self.expired.len() == 0 {
+                self.start_generation(0);
+            }
+            self.free_expired(self.bytes() - kept);
+        }
     }
 
     pub fn get<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
@@ -76,7 +88,7 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
         if let Some((found, _)) = self.young.get(key) {
             return Some(found.clone());
         }
-        let (key, (found, _)) = self.old.remove_entry(key)?;
+        let (key, found) = self.take_old(key)?;
         self.insert(key, found.clone());
         Some(found)
     }
@@ -86,7 +98,7 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
     where
         K: Borrow<Q>,
     {
-        let Some((found, bytes)) = self.young.remove(key) else { return self.old.remove(key).map(|(found, _)| found) };
+        let Some((found, bytes)) = self.young.remove(key) else { return self.take_old(key).map(|(_, found)| found) };
         self.young_bytes -= bytes;
         Some(found)
     }
@@ -94,17 +106,35 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
     pub fn insert(&mut self, key: K, value: V) {
         let bytes = key.mem_bytes() + value.mem_bytes();
         self.young_bytes += bytes;
-        self.old.remove(&key);
+        self.take_old(&key);
         if let Some((_, before)) = self.young.insert(key, (value, bytes)) {
             self.young_bytes -= before;
         }
         self.free_expired(2 * bytes);
         // Expired entries are left only after the limit was lowered.
         if self.young_bytes > self.max_bytes / 2 && self.expired.len() == 0 {
-            let empty = HashMap::with_capacity(self.young.len());
-            self.expired = std::mem::replace(&mut self.old, std::mem::replace(&mut self.young, empty)).into_iter();
-            self.young_bytes = 0;
+            self.start_generation(self.young.len());
         }
+    }
+
+    fn bytes(&self) -> usize {
+        self.young_bytes + self.older_bytes
+    }
+
+    fn take_old<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
+    where
+        K: Borrow<Q>,
+    {
+        let (key, (found, bytes)) = self.old.remove_entry(key)?;
+        self.older_bytes -= bytes;
+        Some((key, found))
+    }
+
+    /// No expired entries may be left.
+    fn start_generation(&mut self, capacity: usize) {
+        let young = std::mem::replace(&mut self.young, HashMap::with_capacity(capacity));
+        self.expired = std::mem::replace(&mut self.old, young).into_iter();
+        self.older_bytes += std::mem::take(&mut self.young_bytes);
     }
 
     fn free_expired(&mut self, mut bytes: usize) {
@@ -114,6 +144,7 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
                 self.expired = IntoIter::default();
                 return;
             };
+            self.older_bytes -= freed;
             bytes = bytes.saturating_sub(freed);
         }
     }
@@ -128,6 +159,19 @@ mod tests {
         let mut cache = OnodeCache::new(1 << 20);
         (0..20_000).for_each(|n| cache.insert(format!("{n:02000}").into_bytes(), None));
         assert!(cache.young.keys().chain(cache.old.keys()).map(Vec::len).sum::<usize>() <= 1 << 20);
+    }
+
+    #[test]
+    fn a_lower_limit_frees_the_oldest_entries_of_an_idle_cache_in_steps() {
+        const MIB: usize = 1 << 20;
+        let block = bytes::Bytes::from(vec![0; MIB - 16]);
+        let mut cache = Recent::new(40 * MIB);
+        (0..39).for_each(|n| cache.insert((n, 0), block.clone()));
+        for (max, left) in [(40, 39), (30, 30), (2, 14), (2, 2), (0, 0)] {
+            cache.set_max_bytes(max * MIB);
+            assert_eq!((cache.young.len() + cache.old.len() + cache.expired.len(), cache.bytes()), (left, left * MIB));
+            assert!(max < 30 || cache.young.contains_key(&(38, 0)) || cache.old.contains_key(&(38, 0)));
+        }
     }
 
     #[test]

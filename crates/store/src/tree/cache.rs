@@ -25,7 +25,6 @@ impl BlockCache {
         Self { blocks: Mutex::new(Recent::new(max_bytes)) }
     }
 
-    /// A cache that has too much shrinks as it is used.
     pub fn set_max_bytes(&self, max_bytes: usize) {
         self.lock().set_max_bytes(max_bytes);
     }
