@@ -116,6 +116,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn allocated(&self) -> u64 {
         self.len()
     }
+    /// It takes and gives back space in steps of this size, so the rest of the last one is there even if it cannot grow.
+    fn step(&self) -> u64 {
+        1
+    }
     /// How much more it can occupy; `None` if that is unknown, or there is no limit.
     fn room_to_grow(&self) -> Option<u64> {
         None

@@ -478,6 +478,10 @@ pub fn claim(free: &mut Allocator, ranges: impl IntoIterator<Item = Range<u64>>)
 }
 
 impl BlockDevice for Segments {
+    fn step(&self) -> u64 {
+        self.segment_bytes()
+    }
+
     fn room_to_grow(&self) -> Option<u64> {
         Some(self.room_keeping(0))
     }

@@ -149,7 +149,17 @@ fn maps_get_the_last_step_of_metadata_if_the_rows_that_wait_do_not_need_it() {
 
 #[test]
 fn a_map_gets_back_the_step_that_a_merge_has_taken() {
-    let store = open(&new_disk(&[]), GIB);
+    map_after_a_merge_into_the_last_step(&[], 32 * MIB);
+}
+
+#[test]
+fn a_map_gets_back_the_step_into_which_a_merge_has_spilled() {
+    // The log leaves one step of it.
+    map_after_a_merge_into_the_last_step(&[(Role::Db, 40 * MIB)], 16 * MIB);
+}
+
+fn map_after_a_merge_into_the_last_step(others: &[(Role, u64)], on_main_device: u64) {
+    let store = open(&new_disk(others), GIB);
     set_rows_of(&store, 0..1, 5 << 20);
     for first in [100, 200, 300, 400] {
         store.committer.flush().unwrap();
@@ -158,7 +168,7 @@ fn a_map_gets_back_the_step_that_a_merge_has_taken() {
     leave_free(&store, 16 * MIB + MIB / 2);
     // All rows fit into 14 MiB, but the fourth run begins a merge that copies 4 MiB.
     store.committer.flush().unwrap();
-    assert_eq!(store.reader.shared.devices.kv.allocated(), 32 * MIB, "the merge takes the last step");
+    assert_eq!(store.reader.shared.devices.kv.allocated(), on_main_device, "the merge takes the last step");
     run(&store, TxOp::Write { coll: COLL, oid: object(999), off: 0, data: vec![1; MIB as usize].into(), fadvise: 0 });
     store.close().unwrap();
 }

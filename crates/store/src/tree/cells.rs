@@ -92,14 +92,15 @@ impl Cells {
         self.0[first..first + blob.cells()].fill(false);
     }
 
-    /// Finds space for `len` bytes: the first that is large enough, so that the device stays short.
+    /// Finds space for `len` bytes, and claims it.
+    #[cfg(test)]
     pub fn alloc(&mut self, len: u64) -> Blob {
         let blob = self.find(len);
         self.claim(blob);
         blob
     }
 
-    /// What [`Self::alloc`] would return.
+    /// The first space that is large enough, so that the device stays short.
     pub fn find(&self, len: u64) -> Blob {
         let n = len.div_ceil(CELL) as usize;
         let mut start = 0;
@@ -111,6 +112,13 @@ impl Cells {
             }
         }
         Blob { cell: u32::try_from(start).expect("256 TiB of metadata are out of reach"), len }
+    }
+
+    /// The same if this blob were claimed first.
+    pub fn find_after(&self, taken: Blob, len: u64) -> Blob {
+        let mut cells = self.clone();
+        cells.claim(taken);
+        cells.find(len)
     }
 
     /// The sizes of the gaps between cells in use.

@@ -46,7 +46,7 @@ use denc::{DecodeError, Decoder, Encoder};
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
 use self::merge::Merge;
-use self::room::MERGE_MIN;
+use self::room::{MERGE_MIN, held};
 use self::segment::{Reading, SEGMENT_BYTES, tree_key};
 use self::storage::Storage;
 use self::version::{Run, Version, View};
@@ -405,11 +405,13 @@ impl KvBase for TreeBase {
     }
 
     fn unused(&self, row_bytes: u64) -> u64 {
-        let device = self.storage.device();
-        let gaps = gaps_between(self.visible().version.blobs(), device.allocated().max(device.len()));
+        let version = self.visible().version.clone();
+        let gaps = gaps_between(version.blobs().chain(version.manifest), held(self.storage.device()));
         // Smaller gaps are left to merges. A row cannot be split, and may follow others in its segment.
         let segment = self.segment_bytes.load(Ordering::Relaxed) as u64;
-        gaps.into_iter().filter(|gap| *gap > segment + row_bytes).sum()
+        let usable: u64 = gaps.into_iter().filter(|gap| *gap > segment + row_bytes).sum();
+        // The next manifest is written while this one is still needed.
+        usable.saturating_sub(version.manifest.map_or(0, |blob| blob.len.next_multiple_of(CELL)))
     }
 
     fn has_room_within(&self, len: u64) -> bool {

@@ -7,6 +7,7 @@ use super::unwritable;
 use super::usage::IMAGE_BYTES_MAX;
 use super::version::Version;
 use super::writer::Writer;
+use crate::device::BlockDevice;
 use crate::kv::KvError;
 
 /// With less room, a merge would take what the next checkpoint needs.
@@ -21,6 +22,16 @@ pub const GAP_MIN: u64 = 4 * CELL;
 const MANIFEST_MARGIN: u64 = CELL / 2;
 /// A merge frees a segment only when it has copied all of it, so it may need space for one of each run, and then some.
 const SEGMENTS_PER_RESERVE: u64 = 16;
+
+/// The space that a device has without growing. What it has allocated leaves out `block.db`.
+pub fn held(device: &dyn BlockDevice) -> u64 {
+    device.allocated().max(reach(device, 0))
+}
+
+/// Where a device ends if it grows by `room`.
+fn reach(device: &dyn BlockDevice, room: u64) -> u64 {
+    device.len().next_multiple_of(device.step()).saturating_add(room)
+}
 
 impl Writer {
     /// Makes the segments of a small disk so small that its reserve is enough for a merge.
@@ -59,15 +70,39 @@ impl Writer {
     /// Whether the device cannot grow as far as this blob. A thin volume that is full refuses others too, which is a disk error.
     pub fn is_out_of_reach(&self, blob: Blob) -> bool {
         let device = self.storage.device();
-        device.room_to_grow().is_some_and(|room| blob.end().saturating_sub(device.len()) > room)
+        device.room_to_grow().is_some_and(|room| blob.end() > reach(device, room))
     }
 
-    /// How much a merge may write. Half is left for the ends of gaps, and for what the commit writes.
+    /// The first place for a blob, unless the manifest would then have none, and another place avoids that.
+    pub fn place_before_manifest(&self, len: u64) -> Blob {
+        let first = self.cells.find(len);
+        if self.storage.device().room_to_grow().is_none_or(|room| room >= PLENTY) {
+            return first;
+        }
+        let beside = |manifest: u64| {
+            let fits = |blob: &Blob| {
+                !self.is_out_of_reach(*blob) && !self.is_out_of_reach(self.cells.find_after(*blob, manifest))
+            };
+            Some(first)
+                .filter(fits)
+                .or_else(|| Some(self.cells.find_after(self.cells.find(manifest), len)).filter(fits))
+        };
+        // The gap that the last manifest but one has left may have nothing to spare.
+        let manifest = self.next_manifest_len();
+        beside(manifest + MANIFEST_MARGIN).or_else(|| beside(manifest)).unwrap_or(first)
+    }
+
+    /// As far as that is known yet.
+    fn next_manifest_len(&self) -> u64 {
+        self.manifest.map_or(0, |(blob, _)| blob.len) + self.manifest_growth
+    }
+
+    /// How much a merge may write. Half of what the manifest leaves is kept for the ends of gaps, and for the next checkpoints.
     pub fn room_to_merge(&self) -> usize {
         let device = self.storage.device();
         let Some(room) = device.room_to_grow() else { return usize::MAX };
-        // What is allocated leaves out `block.db`.
-        ((room + device.allocated().max(device.len()).saturating_sub(self.cells.used())) / 2) as usize
+        let needed = self.cells.used() + self.next_manifest_len().next_multiple_of(CELL);
+        ((room + held(device)).saturating_sub(needed) / 2) as usize
     }
 
     pub fn has_room_to_merge(&self) -> bool {
@@ -99,7 +134,12 @@ impl Writer {
     /// How much may be written of the map of used blocks, whose images are not made smaller.
     pub fn room_for_images(&self) -> usize {
         let Some(room) = self.storage.device().room_to_grow() else { return usize::MAX };
-        let for_any_image: u64 = self.free_pieces(room).filter(|piece| *piece >= IMAGE_BYTES_MAX).sum();
+        let mut for_any_image: u64 = self.free_pieces(room).filter(|piece| *piece >= IMAGE_BYTES_MAX).sum();
+        // If the manifest fits nowhere, only images can make it smaller.
+        let manifest = self.next_manifest_len().next_multiple_of(CELL);
+        if self.free_pieces(room).any(|piece| piece >= manifest) {
+            for_any_image = for_any_image.saturating_sub(manifest);
+        }
         self.room_to_merge().min(self.room_in_one_piece(room).max(for_any_image / 2) as usize)
     }
 
@@ -110,15 +150,15 @@ impl Writer {
 
     /// The size of the largest blob that would leave space for the manifest, if the device can grow by `room`.
     fn room_in_one_piece(&self, room: u64) -> u64 {
-        let manifest = self.manifest.map_or(0, |(blob, _)| blob.len) + self.manifest_growth + MANIFEST_MARGIN;
+        let manifest = (self.next_manifest_len() + MANIFEST_MARGIN).next_multiple_of(CELL);
         let two_largest = |(first, second): (u64, u64), piece: u64| (first.max(piece), second.max(first.min(piece)));
         let (largest, second) = self.free_pieces(room).fold((0, 0), two_largest);
-        if second >= manifest { largest } else { largest.saturating_sub(manifest.next_multiple_of(CELL)) }
+        if second >= manifest { largest } else { largest.checked_sub(manifest).map_or(0, |rest| rest.max(second)) }
     }
 
     /// The sizes of the gaps, and of the space at the end.
     fn free_pieces(&self, room: u64) -> impl Iterator<Item = u64> {
-        let at_end = (self.storage.device().len() + room).saturating_sub(self.cells.end());
+        let at_end = reach(self.storage.device(), room).saturating_sub(self.cells.end());
         self.cells.gaps().chain([at_end / CELL * CELL])
     }
 }

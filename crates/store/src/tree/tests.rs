@@ -429,6 +429,10 @@ impl BlockDevice for Interrupted {
         self.below.set_len(len)
     }
 
+    fn step(&self) -> u64 {
+        self.below.step()
+    }
+
     fn room_to_grow(&self) -> Option<u64> {
         self.below.room_to_grow()
     }
@@ -440,12 +444,16 @@ fn losing_space_after(disk: &SimDisk, cells: u64) -> (TreeBase, SharedAllocator)
     let (len_max, taker, is_taken) = (below.len() + cells * CELL, free.clone(), AtomicBool::new(false));
     let before_write = Box::new(move |end| {
         if end > len_max && !is_taken.swap(true, Ordering::Relaxed) {
-            let mut free = taker.lock();
-            let left = free.blocks() - free.used();
-            free.set_promised(|_| left);
+            take_all_blocks(&taker);
         }
     });
     (TreeBase::open(Arc::new(Interrupted { below, before_write }), 10_000).unwrap(), free)
+}
+
+fn take_all_blocks(free: &SharedAllocator) {
+    let mut free = free.lock();
+    let left = free.blocks() - free.used();
+    free.set_promised(|_| left);
 }
 
 #[test]
@@ -493,10 +501,15 @@ fn a_compaction_that_loses_its_space_just_before_it_writes_survives_that_and_a_c
 }
 
 /// A tree that cannot grow, and has this many gaps of so many cells.
-fn with_gaps(disk: &SimDisk, gaps: u64, cells: u64) -> TreeBase {
+fn with_gaps(disk: &SimDisk, gaps: usize, cells: u64) -> TreeBase {
+    with_gaps_of(disk, &vec![cells; gaps])
+}
+
+/// The same with gaps of these sizes.
+fn with_gaps_of(disk: &SimDisk, gaps: &[u64]) -> TreeBase {
     TreeBase::open(disk.kv.clone(), 10_000).unwrap();
     let len = disk.kv.len().next_multiple_of(CELL);
-    let len_max = len + gaps * (cells + 1) * CELL;
+    let len_max = len + gaps.iter().map(|cells| (cells + 1) * CELL).sum::<u64>();
     disk.kv.set_len(len_max).unwrap();
     let device = Contested { below: disk.kv.clone(), len_max, len_before: 0 };
     let base = TreeBase::open(Arc::new(device), 10_000).unwrap();
@@ -504,8 +517,10 @@ fn with_gaps(disk: &SimDisk, gaps: u64, cells: u64) -> TreeBase {
     while writer.cells.find(CELL).end() <= len {
         writer.cells.alloc(CELL);
     }
-    for gap in 1..=gaps {
-        assert!(writer.cells.claim(Blob { cell: (len / CELL + gap * (cells + 1) - 1) as u32, len: CELL }));
+    let mut end = len / CELL;
+    for cells in gaps {
+        end += cells + 1;
+        assert!(writer.cells.claim(Blob { cell: end as u32 - 1, len: CELL }));
     }
     writer.segment_bytes = 16 * CELL as usize;
     drop(writer);
@@ -569,6 +584,98 @@ fn segments_that_move_into_gaps_leave_one_for_the_manifest() {
         base.refresh().unwrap();
     }
     assert!(rows(&base) == model && disk.kv.len() < len_max);
+}
+
+/// Makes the manifest take eight cells, with a quarter of one to spare.
+fn enlarge_manifest(base: &TreeBase) {
+    let mut writer = base.lock();
+    let ids = (8 * CELL - CELL / 4 - writer.manifest.unwrap().0.len) / 8;
+    let version = Version { dropped: (0..ids).collect(), ..Version::clone(&writer.durable) };
+    writer.commit(version).unwrap();
+}
+
+#[test]
+fn a_checkpoint_leaves_to_a_large_manifest_the_only_gap_that_it_fits_into() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    enlarge_manifest(&TreeBase::open(disk.kv.clone(), 10_000).unwrap());
+    let base = with_gaps_of(&disk, &[8, 1, 1, 1, 1]);
+    (0..3).for_each(|_| base.apply(&random_rows(&mut rng, &mut model, 1, 100), Mark::first()).unwrap());
+    base.refresh().unwrap();
+    assert!(rows(&base) == model);
+}
+
+#[test]
+fn merges_use_the_gaps_that_are_too_small_for_a_large_manifest() {
+    let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    (0..2).for_each(|_| base.apply(&random_rows(&mut rng, &mut model, 200, 1000), Mark::first()).unwrap());
+    enlarge_manifest(&base);
+    let base = with_gaps_of(&disk, &[9, 4, 4, 4, 4, 4, 4]);
+    merge_all_runs(&base);
+    base.refresh().unwrap();
+    assert!(rows(&base) == model && base.visible().version.runs.len() == 1);
+}
+
+#[test]
+fn merges_use_the_rest_of_the_last_step_of_a_raw_device() {
+    let (kv, free) = SimDisk::raw(1 << 40, 1 << 20, &[]).raw_metadata();
+    let (base, mut rng, mut model) = (TreeBase::open(kv.clone(), 10_000).unwrap(), Rng(3), Model::new());
+    base.lock().segment_bytes = 16 * CELL as usize;
+    (0..2).for_each(|_| base.apply(&random_rows(&mut rng, &mut model, 900, 10_000), Mark::first()).unwrap());
+    take_all_blocks(&free);
+    assert!(kv.room_to_grow() == Some(0) && kv.allocated() - kv.len() > 8 << 20);
+    merge_all_runs(&base);
+    base.refresh().unwrap();
+    assert!(rows(&base) == model && base.visible().version.runs.len() == 1);
+}
+
+/// As far as there is space. Unlike a compaction, it keeps the list of dropped omaps.
+fn merge_all_runs(base: &TreeBase) {
+    let mut writer = base.lock();
+    let mut version = Version::clone(&writer.durable);
+    version.start_merge_of_all();
+    while writer.merge(&mut version, 1 << 30).unwrap() {
+        writer.commit(version.clone()).unwrap();
+        writer.reclaim(&base.cache).unwrap();
+    }
+}
+
+#[test]
+fn a_merge_leaves_space_for_the_next_checkpoints_beside_a_large_manifest() {
+    for cells in 12..28 {
+        let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+        let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+        base.lock().segment_bytes = 32 * CELL as usize;
+        (0..2).for_each(|_| base.apply(&random_rows(&mut rng, &mut model, 2000, 1000), Mark::first()).unwrap());
+        enlarge_manifest(&base);
+        let base = with_gaps(&disk, 1, cells);
+        merge_all_runs(&base);
+        for _ in 0..2 {
+            let applied = base.apply(&random_rows(&mut rng, &mut model, 1, 100), Mark::first());
+            assert!(applied.is_ok(), "{cells} cells: {applied:?}");
+        }
+    }
+}
+
+#[test]
+fn images_of_the_used_blocks_leave_space_for_a_large_manifest() {
+    let (disk, mut used, mut overlay) = (SimDisk::new(), fragmented(4), Overlay::default());
+    let base = TreeBase::open(disk.kv.clone(), 10_000).unwrap();
+    base.set_usage(&used, &Space::default()).unwrap();
+    enlarge_manifest(&base);
+    let base = with_gaps_of(&disk, &[&[9][..], &[1; 20]].concat());
+    overlay.freed = (0..4 * PAGE).step_by(2048).filter(|block| used.remove(*block)).map(|block| (block, 1)).collect();
+    base.apply(&overlay, Mark::first()).unwrap();
+    assert!(base.usage().unwrap().unwrap().0 == used);
+}
+
+#[test]
+fn the_space_of_two_manifests_does_not_count_as_unused() {
+    let disk = SimDisk::new();
+    enlarge_manifest(&TreeBase::open(disk.kv.clone(), 10_000).unwrap());
+    disk.kv.set_len(100 * CELL).unwrap();
+    let unused = TreeBase::open(disk.kv.clone(), 10_000).unwrap().unused(0);
+    assert!((80 * CELL..=84 * CELL).contains(&unused), "{} cells", unused / CELL);
 }
 
 #[test]

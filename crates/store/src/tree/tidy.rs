@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::cache::BlockCache;
 use super::cells::Blob;
 use super::dropped::Dropped;
+use super::room::held;
 use super::segment::{SEGMENT_BYTES, Segment};
 use super::unwritable;
 use super::version::Version;
@@ -111,7 +112,7 @@ impl Writer {
         // The OSD's maps need free blocks, however few that are beside all the metadata.
         let is_out_of_blocks = device.room_to_grow().is_some_and(|room| room < self.reserve / 4);
         // A raw device has given a whole step, however little of it a merge has used.
-        let frees_blocks = || device.allocated().max(device.len()).saturating_sub(end) > self.reserve / 4;
+        let frees_blocks = || held(device).saturating_sub(end.next_multiple_of(device.step())) >= self.reserve / 4;
         let gain = device.len().saturating_sub(end);
         gain > gain_min.max(device.len() / 16) || is_out_of_blocks && gain > 0 && frees_blocks()
     }
@@ -127,7 +128,7 @@ impl Writer {
             if Some(blob) == manifest {
                 return Ok(true);
             }
-            if !self.has_room_for(blob.len) {
+            if !self.has_room_for(blob.len) || self.place_before_manifest(blob.len).cell > blob.cell {
                 break;
             }
             self.move_blob(version, blob)?;

@@ -112,8 +112,13 @@ impl Writer {
         self.storage.device().sync()
     }
 
+    /// Writes a blob for the next commit.
     pub fn write(&mut self, bytes: &[u8]) -> Result<Blob, KvError> {
-        let blob = self.cells.alloc(bytes.len() as u64);
+        self.write_to(self.place_before_manifest(bytes.len() as u64), bytes)
+    }
+
+    fn write_to(&mut self, blob: Blob, bytes: &[u8]) -> Result<Blob, KvError> {
+        self.cells.claim(blob);
         for (at, part) in (u64::from(blob.cell) * CELL..).step_by(UNSYNCED_MAX).zip(bytes.chunks(UNSYNCED_MAX)) {
             let written = self.storage.device().write_at(at, part).map_err(unwritable);
             self.is_refused = matches!(written, Err(KvError::Full(_))) && self.is_out_of_reach(blob);
@@ -307,7 +312,7 @@ impl Writer {
         }
         version.number = self.durable.number + 1;
         let manifest = denc::to_bytes(&version, 0);
-        let blob = self.write(&manifest)?;
+        let blob = self.write_to(self.cells.find(manifest.len() as u64), &manifest)?;
         self.storage.device().sync().map_err(unwritable)?;
         (self.unsynced, self.manifest_growth) = (0, 0);
         self.free.extend(self.manifest.replace((blob, crc32c(&manifest))).map(|(blob, _)| blob));
