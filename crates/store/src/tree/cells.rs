@@ -121,6 +121,19 @@ impl Cells {
         cells.find(len)
     }
 
+    /// The smallest space that is large enough on a device that ends at `end`.
+    pub fn find_smallest(&self, len: u64, end: u64) -> Option<Blob> {
+        let mut cells = self.0.clone();
+        cells.resize((end / CELL) as usize, false);
+        let mut next = 0;
+        let places = cells.split(|used| *used).map(|gap| {
+            let cell = next;
+            next += gap.len() + 1;
+            (gap.len() as u64 * CELL, cell as u32)
+        });
+        places.filter(|(bytes, _)| *bytes >= len).min().map(|(_, cell)| Blob { cell, len })
+    }
+
     /// The sizes of the gaps between cells in use.
     pub fn gaps(&self) -> impl Iterator<Item = u64> {
         let gaps = self.0[..(self.end() / CELL) as usize].split(|used| *used).filter(|gap| !gap.is_empty());

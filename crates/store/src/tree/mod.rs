@@ -420,8 +420,8 @@ impl KvBase for TreeBase {
         let manifest = version.manifest.map_or(0, |blob| blob.len.next_multiple_of(CELL));
         // The run may take a cell of the same gap, and the manifest may grow by one.
         let fits_manifest = gaps.iter().any(|gap| *gap >= manifest + 2 * CELL);
-        // With less, no merge would free the cell that each checkpoint takes.
-        fits_manifest && gaps.iter().sum::<u64>() >= manifest + 2 * MERGE_MIN as u64
+        // With less, no merge could begin after that checkpoint.
+        fits_manifest && gaps.iter().sum::<u64>() >= manifest + 2 * CELL + 2 * MERGE_MIN as u64
     }
 
     fn has_room_for_usage(&self, used: &Bitmap) -> bool {

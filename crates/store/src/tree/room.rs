@@ -46,13 +46,16 @@ impl Writer {
     ///
     /// Nothing holds that space, and the OSD's maps may take nearly all of it at any time. Holding it would refuse them, and
     /// unlike a merge they cannot wait.
+    ///
+    /// If the step does not fit even so, it is undone, and [`Self::is_refused`] is set.
     pub fn retry_with_less_room<T>(&mut self, step: impl Fn(&mut Self) -> Result<T, KvError>) -> Result<T, KvError> {
         loop {
             let (len, room) = (self.storage.device().len(), self.storage.device().room_to_grow());
             let (cells, retired, free) = (self.cells.clone(), self.retired.len(), self.free.len());
             let progress = (self.manifest_growth, self.unmerged, self.is_merge_requested);
+            self.is_refused = false;
             let result = step(self);
-            if !std::mem::take(&mut self.is_refused) {
+            if !self.is_refused {
                 return result;
             }
             // The manifest is the last blob, so no header refers to anything that the step has written.
@@ -60,10 +63,18 @@ impl Writer {
             self.retired.truncate(retired);
             self.free.truncate(free);
             (self.manifest_growth, self.unmerged, self.is_merge_requested) = progress;
-            self.set_len(len).map_err(unwritable)?;
+            self.set_len(len).map_err(unwritable).inspect_err(|_| self.is_refused = false)?;
             if self.storage.device().room_to_grow() >= room {
                 return result;
             }
+        }
+    }
+
+    /// The same for a step that can be left undone; `false` if it does not fit.
+    pub fn step_if_it_fits(&mut self, step: impl Fn(&mut Self) -> Result<bool, KvError>) -> Result<bool, KvError> {
+        match self.retry_with_less_room(step) {
+            Err(KvError::Full(_)) if self.is_refused => Ok(false),
+            result => result,
         }
     }
 
@@ -73,23 +84,15 @@ impl Writer {
         device.room_to_grow().is_some_and(|room| blob.end() > reach(device, room))
     }
 
-    /// The first place for a blob, unless the manifest would then have none, and another place avoids that.
+    /// The first place for a blob. If the manifest might then have none, the smallest one, which spares the largest.
     pub fn place_before_manifest(&self, len: u64) -> Blob {
         let first = self.cells.find(len);
-        if self.storage.device().room_to_grow().is_none_or(|room| room >= PLENTY) {
+        let Some(room) = self.storage.device().room_to_grow().filter(|room| *room < PLENTY) else { return first };
+        let manifest = self.cells.find_after(first, self.next_manifest_len() + MANIFEST_MARGIN);
+        if !self.is_last_attempt && !self.is_out_of_reach(manifest) {
             return first;
         }
-        let beside = |manifest: u64| {
-            let fits = |blob: &Blob| {
-                !self.is_out_of_reach(*blob) && !self.is_out_of_reach(self.cells.find_after(*blob, manifest))
-            };
-            Some(first)
-                .filter(fits)
-                .or_else(|| Some(self.cells.find_after(self.cells.find(manifest), len)).filter(fits))
-        };
-        // The gap that the last manifest but one has left may have nothing to spare.
-        let manifest = self.next_manifest_len();
-        beside(manifest + MANIFEST_MARGIN).or_else(|| beside(manifest)).unwrap_or(first)
+        self.cells.find_smallest(len, reach(self.storage.device(), room)).unwrap_or(first)
     }
 
     /// As far as that is known yet.
@@ -107,6 +110,11 @@ impl Writer {
 
     pub fn has_room_to_merge(&self) -> bool {
         self.room_to_merge() >= MERGE_MIN
+    }
+
+    /// Whether merges might end before there are enough small runs to begin one, each of which takes a whole cell.
+    pub fn is_short_of_cells(&self) -> bool {
+        self.room_to_merge() < 2 * MERGE_MIN
     }
 
     /// Whether the rows that mark others as removed take a good part of the space that is left. Small removals are always admitted, so
@@ -134,12 +142,8 @@ impl Writer {
     /// How much may be written of the map of used blocks, whose images are not made smaller.
     pub fn room_for_images(&self) -> usize {
         let Some(room) = self.storage.device().room_to_grow() else { return usize::MAX };
-        let mut for_any_image: u64 = self.free_pieces(room).filter(|piece| *piece >= IMAGE_BYTES_MAX).sum();
-        // If the manifest fits nowhere, only images can make it smaller.
-        let manifest = self.next_manifest_len().next_multiple_of(CELL);
-        if self.free_pieces(room).any(|piece| piece >= manifest) {
-            for_any_image = for_any_image.saturating_sub(manifest);
-        }
+        let large_pieces: u64 = self.free_pieces(room).filter(|piece| *piece >= IMAGE_BYTES_MAX).sum();
+        let for_any_image = large_pieces.saturating_sub(self.next_manifest_len().next_multiple_of(CELL));
         self.room_to_merge().min(self.room_in_one_piece(room).max(for_any_image / 2) as usize)
     }
 
@@ -153,7 +157,10 @@ impl Writer {
         let manifest = (self.next_manifest_len() + MANIFEST_MARGIN).next_multiple_of(CELL);
         let two_largest = |(first, second): (u64, u64), piece: u64| (first.max(piece), second.max(first.min(piece)));
         let (largest, second) = self.free_pieces(room).fold((0, 0), two_largest);
-        if second >= manifest { largest } else { largest.checked_sub(manifest).map_or(0, |rest| rest.max(second)) }
+        if self.is_last_attempt {
+            return second;
+        }
+        if second >= manifest { largest } else { largest.saturating_sub(manifest).max(second) }
     }
 
     /// The sizes of the gaps, and of the space at the end.

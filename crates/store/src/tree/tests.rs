@@ -670,6 +670,59 @@ fn images_of_the_used_blocks_leave_space_for_a_large_manifest() {
 }
 
 #[test]
+fn a_checkpoint_succeeds_whenever_its_row_and_its_manifest_fit_into_the_gaps() {
+    let (prepared, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+    let base = TreeBase::open(prepared.kv.clone(), 10_000).unwrap();
+    base.set_usage(&fragmented(2), &Space::default()).unwrap();
+    // The next run begins a merge.
+    (0..7).for_each(|_| base.apply(&random_rows(&mut rng, &mut model, 60, 1000), Mark::first()).unwrap());
+    enlarge_manifest(&base);
+    for _ in 0..400 {
+        let mut gaps: Vec<u64> = (0..rng.below(5)).map(|_| 1 + rng.below(7)).collect();
+        let (largest, frees) = (8 + rng.below(5), [0, 100, 900, 1000, 2000, 4200, 8000][rng.below(7) as usize]);
+        gaps.insert(rng.below(gaps.len() as u64 + 1) as usize, largest);
+        let base = with_gaps_of(&prepared.crash(CrashLoss::None, &mut |_| 0), &gaps);
+        let (mut used, mut overlay) = (fragmented(2), random_rows(&mut rng, &mut Model::new(), 50, 1000));
+        overlay.freed = (0..frees).map(|n| n / 2 * 128 + n % 2 * 2).map(|block| (block, 1)).collect();
+        assert!(overlay.freed.iter().all(|(block, _)| used.remove(*block)));
+        // The run takes one cell. The changes stay in the manifest, or become an image of two cells.
+        let with_changes = (8 * CELL - CELL / 4 + 16 * frees + 200).div_ceil(CELL);
+        let fits = fit_into(&gaps, &[1, with_changes]) || fit_into(&gaps, &[1, 2, 8]);
+        match base.apply(&overlay, Mark::first()) {
+            Ok(()) => assert!(base.usage().unwrap().unwrap().0 == used),
+            Err(e) => assert!(!fits, "gaps of {gaps:?} cells, {frees} blocks freed: {e}"),
+        }
+    }
+}
+
+/// Whether there is any way to put blobs of these sizes into the gaps.
+fn fit_into(gaps: &[u64], blobs: &[u64]) -> bool {
+    let Some((blob, rest)) = blobs.split_first() else { return true };
+    (0..gaps.len()).filter(|i| gaps[*i] >= *blob).any(|i| {
+        let mut left = gaps.to_vec();
+        left[i] -= blob;
+        fit_into(&left, rest)
+    })
+}
+
+#[test]
+fn small_checkpoints_do_not_use_up_the_last_cells() {
+    for (is_manifest_large, gaps) in [(false, &[1, 1, 1, 1, 1][..]), (false, &[6]), (true, &[8, 4]), (true, &[12])] {
+        let (disk, mut rng, mut model) = (SimDisk::new(), Rng(3), Model::new());
+        if is_manifest_large {
+            enlarge_manifest(&TreeBase::open(disk.kv.clone(), 10_000).unwrap());
+        }
+        let base = with_gaps_of(&disk, gaps);
+        for n in 0..200 {
+            let applied = base.apply(&random_rows(&mut rng, &mut model, 1, 100), Mark::first());
+            assert!(applied.is_ok(), "gaps of {gaps:?} cells, checkpoint {n}: {applied:?}");
+            base.refresh().unwrap();
+        }
+        assert!(rows(&base) == model);
+    }
+}
+
+#[test]
 fn the_space_of_two_manifests_does_not_count_as_unused() {
     let disk = SimDisk::new();
     enlarge_manifest(&TreeBase::open(disk.kv.clone(), 10_000).unwrap());

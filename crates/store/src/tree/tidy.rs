@@ -33,10 +33,10 @@ impl Writer {
         self.reclaim(cache).map_err(unwritable)?;
         // The last step may have ended without a commit.
         self.manifest_growth = 0;
-        if self.retry_with_less_room(Self::continue_merges)? {
+        if self.step_if_it_fits(Self::continue_merges)? {
             return Ok(true);
         }
-        let has_stepped = is_wanted && self.retry_with_less_room(|writer| writer.tidy_step(gain_min))?;
+        let has_stepped = is_wanted && self.step_if_it_fits(|writer| writer.tidy_step(gain_min))?;
         let goes_on = has_stepped || !self.retired.is_empty();
         self.tidying = gain_min.filter(|_| goes_on);
         self.frees_dropped &= goes_on;

@@ -103,6 +103,21 @@ impl Writer {
         Ok(())
     }
 
+    /// Writes new images as long as the manifest has no place because of its changes.
+    pub(super) fn make_manifest_fit(&mut self, version: &mut Version) -> Result<(), KvError> {
+        while self.is_out_of_reach(self.cells.find(denc::to_bytes(&*version, 0).len() as u64))
+            && let Some(first) = version.usage.part_with_most_changes()
+        {
+            let (part, mut used) = (&version.usage.parts[&first], Bitmap::default());
+            if part.load_into(self.storage.device(), &mut used).is_err() {
+                break;
+            }
+            self.free.extend(part.blob());
+            self.write_parts(&mut version.usage, &used, first)?;
+        }
+        Ok(())
+    }
+
     /// Writes new images of the whole disk.
     pub(super) fn replace_usage(&mut self, usage: &mut Usage, used: &Bitmap) -> Result<(), KvError> {
         self.free.extend(usage.blobs());
@@ -169,8 +184,13 @@ impl Usage {
             return Some(*first);
         }
         let images: u64 = self.blobs().map(|blob| blob.len).sum();
-        let (first, _) = self.parts.iter().max_by_key(|(_, part)| part.changes.len())?;
-        (self.bytes_of_changes() > (images * CHANGES_OF_A_COMMIT / 2).isqrt().max(CHANGES_MIN)).then_some(*first)
+        let changes_max = (images * CHANGES_OF_A_COMMIT / 2).isqrt().max(CHANGES_MIN);
+        self.part_with_most_changes().filter(|_| self.bytes_of_changes() > changes_max)
+    }
+
+    fn part_with_most_changes(&self) -> Option<u64> {
+        let changed = self.parts.iter().filter(|(_, part)| !part.changes.is_empty());
+        changed.max_by_key(|(_, part)| part.changes.len()).map(|(first, _)| *first)
     }
 
     pub fn bytes_of_changes(&self) -> u64 {

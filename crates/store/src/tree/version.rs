@@ -168,6 +168,19 @@ impl Version {
         self.start_merge(0..self.runs.len());
     }
 
+    /// Begins a merge of the newest runs that have at most so many bytes together, if there are several. Returns the number of the
+    /// run that grows from them.
+    pub fn start_merge_of_newest(&mut self, bytes_max: u64) -> Option<usize> {
+        let mut bytes = 0;
+        let fits = |run: &&Run| {
+            bytes += run.bytes();
+            run.phase == Phase::Complete && bytes <= bytes_max
+        };
+        let count = Some(self.runs.iter().take_while(fits).count()).filter(|count| *count > 1)?;
+        self.start_merge(0..count);
+        Some(count)
+    }
+
     /// Chooses runs to merge: neighbours of about the same size, so that sizes grow by a factor, and each row is written
     /// only a few times.
     pub fn start_merges(&mut self) {

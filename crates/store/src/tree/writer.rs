@@ -27,6 +27,8 @@ const MERGED_PER_BYTE: usize = 2;
 const MERGED_PER_BYTE_OLDEST: usize = 4;
 /// A checkpoint may always deal with removed rows of this size. More can wait for the small steps of [`Writer::tidy`].
 const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
+/// Rows of this size fit into a cell with their index and filter.
+const SMALL_RUNS_MAX: u64 = CELL / 4 * 3;
 /// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
 const UNSYNCED_MAX: usize = 4 << 20;
 /// The device is cut when more than this is free at its end, and more than a quarter of it.
@@ -42,6 +44,8 @@ pub struct Writer {
     pub reserve: u64,
     /// The device has refused a blob for lack of space. Unlike a failed sync, that puts nothing else in doubt.
     pub is_refused: bool,
+    /// The checkpoint did not fit, and is tried again with only what is necessary.
+    pub is_last_attempt: bool,
     /// How much was written since the last sync.
     unsynced: usize,
     /// As of the last commit.
@@ -76,6 +80,7 @@ impl Writer {
             segment_bytes: SEGMENT_BYTES,
             reserve: 0,
             is_refused: false,
+            is_last_attempt: false,
             unsynced: 0,
             durable,
             manifest,
@@ -133,7 +138,14 @@ impl Writer {
     }
 
     pub fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
-        self.retry_with_less_room(|writer| writer.try_apply(changes, mark))
+        let mut applied = self.retry_with_less_room(|writer| writer.try_apply(changes, mark));
+        if self.is_refused {
+            // The room for merges and images is an estimate, since they change the size of the manifest.
+            self.is_last_attempt = true;
+            applied = self.retry_with_less_room(|writer| writer.try_apply(changes, mark));
+            self.is_last_attempt = false;
+        }
+        applied
     }
 
     fn try_apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
@@ -150,6 +162,13 @@ impl Writer {
         }
         if !self.reads_old_rows {
             return self.commit(next);
+        }
+        if self.is_last_attempt {
+            self.make_manifest_fit(&mut next)?;
+            return self.commit(next);
+        }
+        if self.is_short_of_cells() {
+            self.merge_small_runs(&mut next)?;
         }
         next.start_merges();
         let removed = self.unmerged.min(bytes.max(REMOVED_AT_ONCE));
@@ -217,6 +236,17 @@ impl Writer {
             }
         }
         Ok(has_merged)
+    }
+
+    /// Merges the newest runs that fit into one cell together.
+    fn merge_small_runs(&mut self, version: &mut Version) -> Result<(), KvError> {
+        let mut merged = version.clone();
+        if let Some(growing) = merged.start_merge_of_newest(SMALL_RUNS_MAX)
+            && self.merge_into(&mut merged, growing, SEGMENT_BYTES)?.is_some()
+        {
+            *version = merged;
+        }
+        Ok(())
     }
 
     /// Marks a row of a dropped number as removed.
