@@ -222,6 +222,14 @@ pub struct Load {
     pub utc_offset: i32,
 }
 
+/// In bytes. The store's caches shrink from their maximum towards their minimum while the process has more than `resident`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryLimits {
+    pub resident: usize,
+    pub cache_min: usize,
+    pub cache_max: usize,
+}
+
 /// What the driver has to do.
 #[derive(Debug)]
 pub enum Output {
@@ -256,8 +264,8 @@ pub enum Output {
     },
     /// How the store compresses the data of later transactions.
     Compress(PoolCompression),
-    /// How many bytes the store may use for caches.
-    CacheBytes(usize),
+    /// How much memory the process and the store's caches may take.
+    Memory(MemoryLimits),
     /// Lets the store compact its metadata. [`ObjectRead::is_compacting`] tells when that is over.
     Compact,
     /// Reads data; `ReadDone` follows. The result includes all transactions that were submitted before, and possibly

@@ -50,7 +50,7 @@ impl Osd {
                 self.epoch_at_start = maps.epoch();
                 self.maps = Some(maps);
                 self.update_compression(cx);
-                self.update_cache_bytes(cx);
+                self.send_memory_limits(cx);
                 if let Err(text) = self.load_pgs(cx) {
                     return cx.fail(format!("osd.{me}: {text}"));
                 }
@@ -211,7 +211,7 @@ impl Osd {
         }
         self.configure(cx.now);
         self.update_compression(cx);
-        self.update_cache_bytes(cx);
+        self.send_memory_limits(cx);
     }
 
     /// What `osd metadata` shows. The driver provides what concerns the host.

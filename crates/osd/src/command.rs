@@ -302,7 +302,7 @@ impl Osd {
         if answer.changed {
             self.configure(cx.now);
             self.update_compression(cx);
-            self.update_cache_bytes(cx);
+            self.send_memory_limits(cx);
         }
         Ok((answer.rs, answer.tree))
     }

@@ -201,8 +201,8 @@ pub struct Osd {
     reads: BTreeMap<Token, SpgId>,
     fullness: fullness::Fullness,
     disk_latency: disk_latency::DiskLatency,
-    /// What the store's caches leave to missing objects, the findings of scrubs, and large logs.
-    bytes_beyond_base: u64,
+    /// As of the last [`Output::Memory`].
+    memory_needs: memory::MemoryNeeds,
     /// How the store was told to compress.
     compression: os::PoolCompression,
     bench: Option<bench::RunningBench>,
@@ -268,7 +268,7 @@ impl Osd {
             fullness: fullness::Fullness::new(&cfg),
             disk_latency: disk_latency::DiskLatency::default(),
             compression: os::PoolCompression::new(),
-            bytes_beyond_base: 0,
+            memory_needs: memory::MemoryNeeds::default(),
             bench: None,
             compactions: Vec::new(),
             slots: recovery::PgSlots::new(&cfg),
@@ -379,7 +379,7 @@ impl Osd {
         self.scrubs.set_recovering(self.recovery.is_busy());
         self.trim_maps(cx);
         self.trim_idle_log(cx);
-        self.count_bytes_beyond_base(cx);
+        self.count_memory_needs(cx);
         self.repeat_late_requests(cx);
         self.pgs.values_mut().for_each(|mut pg| pg.release_reads_of_unfound());
         self.client_room.check(cx.now.mono, self.pgs.values().flat_map(|pg| pg.counted_ops().collect::<Vec<_>>()));

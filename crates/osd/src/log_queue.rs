@@ -79,7 +79,7 @@ impl Osd {
     pub(crate) fn send_queued_logs(&mut self, cx: &mut Cx) {
         while let Some((osd, id)) = self.logs.next(cx.now.mono) {
             // A large log means many missing objects, and all PGs can peer before the next tick.
-            self.count_bytes_beyond_base(cx);
+            self.count_memory_needs(cx);
             if self.ask_pg(cx, id, |pg, env| pg.send_log(env, osd)) != Some(true) {
                 self.logs.release(osd, id);
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use types::{EVersion, EntityAddr, Epoch, HObject, LogEntry, OsdId};
 
+use crate::interval::members;
 use crate::lease::Readable;
 use crate::missing::Missing;
 use crate::pg::Pg;
@@ -64,6 +65,12 @@ impl Pg {
             entries * ENTRY_BYTES + p.missing_loc.all().len() * LOCATIONS_BYTES
         };
         self.pg.missing.len() * ENTRY_BYTES + self.primary().map_or(0, of_primary)
+    }
+
+    /// Whether objects are being copied between OSDs, or will be once one returns.
+    pub fn expects_recovery(&self) -> bool {
+        let is_undersized = members(self.acting()).count() < usize::from(self.pg.pool.size);
+        is_undersized || self.up() != self.acting() || self.missing_bytes() > 0
     }
 
     /// About how much memory its log takes.

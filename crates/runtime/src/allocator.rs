@@ -16,7 +16,9 @@ use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use libmimalloc_sys::{mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc_aligned};
+use libmimalloc_sys::{
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc_aligned,
+};
 
 use self::huge_pages::HugePages;
 use self::thread_cache::SizeClass;
@@ -52,6 +54,13 @@ pub(crate) fn cache_small_blocks() {
 /// Gives the huge pages back to the system that were not used since the last call.
 pub(crate) fn release_unused_memory() {
     HUGE_PAGES.get().inspect(|pages| pages.release_unused());
+}
+
+/// The same, and the heap's free pages without the usual delay.
+pub(crate) fn release_free_memory() {
+    release_unused_memory();
+    // SAFETY: it touches no block that is in use.
+    unsafe { mi_collect(true) };
 }
 
 /// For `#[global_allocator]`.

@@ -17,7 +17,6 @@ use store::{ReadRequest, Scattered};
 use tokio::sync::mpsc;
 use types::error_chain;
 
-use crate::allocator;
 use crate::background::Background;
 use crate::clock;
 use crate::describe;
@@ -27,6 +26,7 @@ use crate::group_commit::GroupCommit;
 use crate::listener::Listener;
 use crate::load::{CpuWatch, machine_load};
 use crate::log::NodeLog;
+use crate::memory_tuner::MemoryTuner;
 use crate::net::Endpoints;
 use crate::poller::{Inbox, Poller};
 use crate::run::RuntimeConfig;
@@ -113,8 +113,7 @@ pub(crate) struct Driver<N, D> {
     mono: Duration,
     /// When to measure the machine's load again.
     load_at: Duration,
-    /// When to give unused memory back again.
-    release_at: Duration,
+    memory: MemoryTuner,
     files: FileWatch,
     exit: Option<(i32, Duration)>,
     ids: Vec<u64>,
@@ -161,7 +160,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             started,
             mono: Duration::ZERO,
             load_at: Duration::ZERO,
-            release_at: Duration::ZERO,
+            memory: MemoryTuner::default(),
             files: FileWatch::default(),
             exit: None,
             ids: Vec::new(),
@@ -370,7 +369,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 self.disk.submit(token, txn, &known);
             }
             Effect::Compress(pools) => self.disk.set_compression(pools),
-            Effect::CacheBytes(bytes) => self.disk.set_cache_bytes(bytes),
+            Effect::Memory(limits) => self.disk.set_cache_bytes(self.memory.set_limits(limits)),
             Effect::Compact => self.disk.compact(),
             Effect::Read { token, coll, oid, off, len } => {
                 self.read(ReadRequest { token: token.0, coll, oid, off, len });
@@ -446,9 +445,8 @@ impl<N: Node, D: Disk> Driver<N, D> {
             return;
         }
         self.watch_files();
-        if self.release_at <= now.mono {
-            self.release_at = now.mono + allocator::RELEASE_EVERY;
-            allocator::release_unused_memory();
+        if let Some(bytes) = self.memory.tune(now.mono) {
+            self.disk.set_cache_bytes(bytes);
         }
         if self.load_at <= now.mono {
             self.load_at = now.mono + LOAD_EVERY;

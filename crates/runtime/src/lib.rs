@@ -32,6 +32,7 @@ mod load;
 mod local_time;
 mod log;
 mod log_queue;
+mod memory_tuner;
 mod net;
 mod poller;
 mod run;

@@ -5,7 +5,7 @@ use std::sync::Weak;
 
 use messages::{Message, MessageFrame};
 use msgr::{LinkError, TxQueue};
-use node::{Endpoint, Level, Token};
+use node::{Endpoint, Level, MemoryLimits, Token};
 use os::{Access, Coll, Payload, PoolCompression, Transaction};
 use types::GHObject;
 
@@ -23,8 +23,8 @@ pub enum Effect {
     },
     /// See [`node::Output::Compress`].
     Compress(PoolCompression),
-    /// See [`node::Output::CacheBytes`].
-    CacheBytes(usize),
+    /// See [`node::Output::Memory`].
+    Memory(MemoryLimits),
     /// See [`node::Output::Compact`].
     Compact,
     /// See [`node::Output::Read`]. Answer with [`node::Input::ReadDone`].

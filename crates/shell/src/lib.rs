@@ -644,7 +644,7 @@ impl<N: Node> Shell<N> {
             Output::MonitorKey(key) => return self.use_credentials(now, &Credentials::Monitor(key.into())),
             Output::Submit { token, txn } => Effect::Submit { token, txn, known: known.clone() },
             Output::Compress(pools) => Effect::Compress(pools),
-            Output::CacheBytes(bytes) => Effect::CacheBytes(bytes),
+            Output::Memory(limits) => Effect::Memory(limits),
             Output::Compact => Effect::Compact,
             Output::Read { token, coll, oid, off, len } => Effect::Read { token, coll, oid, off, len },
             Output::ScrubRead { token, read } => Effect::ScrubRead { token, read },

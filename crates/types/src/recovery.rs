@@ -121,9 +121,52 @@ pub struct PushOp {
     pub after_progress: ObjectRecoveryProgress,
 }
 
-framed! { PushOp, "PushOp", 1, compat 1, min 1;
-    soid, version, data, data_included, omap_header, omap_entries, attrset, recovery_info, after_progress,
-    before_progress;
+impl Encode for PushOp {
+    fn encode(&self, e: &mut Encoder) {
+        /// Lengths, and the fields of the message that follow.
+        const SMALL_FIELDS: usize = 80;
+        // Snapsets can be large, and a buffer that has to grow after the data would take twice the memory.
+        let mut rest = Encoder::new(e.features());
+        rest.put(&self.attrset);
+        rest.put(&self.recovery_info);
+        rest.put(&self.after_progress);
+        rest.put(&self.before_progress);
+        e.versioned(1, 1, |e| {
+            e.put(&self.soid);
+            e.put(&self.version);
+            let omap: usize = self.omap_entries.iter().map(|(key, value)| 8 + key.len() + value.len()).sum();
+            let ranges = 16 * self.data_included.iter().count();
+            e.reserve(self.data.len() + ranges + self.omap_header.len() + omap + rest.len() + SMALL_FIELDS);
+            e.put(&self.data);
+            e.put(&self.data_included);
+            e.put(&self.omap_header);
+            e.put(&self.omap_entries);
+            e.raw(rest.as_slice());
+        });
+    }
+}
+
+impl Decode for PushOp {
+    const MIN_SIZE: usize = 6;
+    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
+        d.versioned("PushOp", 1, |d, version| {
+            if version < 1 {
+                return Err(DecodeError::TooOld { what: "PushOp", version });
+            }
+            Ok(Self {
+                soid: d.get()?,
+                version: d.get()?,
+                data: d.get()?,
+                data_included: d.get()?,
+                omap_header: d.get()?,
+                omap_entries: d.get()?,
+                attrset: d.get()?,
+                recovery_info: d.get()?,
+                after_progress: d.get()?,
+                before_progress: d.get()?,
+            })
+        })
+    }
 }
 
 /// `PushReplyOp`: acknowledges a piece.
@@ -143,3 +186,22 @@ pub struct PullOp {
 }
 
 framed! { PullOp, "PullOp", 1, compat 1, min 1; soid, recovery_info, recovery_progress; }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_push_with_large_attributes_takes_no_more_memory_than_it_needs() {
+        let attrset = [("snapset".into(), vec![1; 20_000].into())].into();
+        let omap_entries = (0..100).map(|n| (n.to_string().as_str().into(), "value".into())).collect();
+        let data_included = (0..32).map(|n| (n << 13, 4096)).collect();
+        let data = vec![2; 128 << 10].into();
+        let push = PushOp { data, data_included, omap_entries, attrset, ..PushOp::default() };
+        let mut e = Encoder::new(u64::MAX);
+        e.put(&push);
+        let encoded = Vec::from(e.finish());
+        assert!(encoded.capacity() < encoded.len() + 100, "{} for {} bytes", encoded.capacity(), encoded.len());
+        assert_eq!(denc::from_bytes::<PushOp>(encoded.into()).unwrap(), push);
+    }
+}

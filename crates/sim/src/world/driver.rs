@@ -173,7 +173,7 @@ impl World {
             Effect::Submit { token, txn, known } => self.submit(host, token, txn, &known),
             Effect::Compress(pools) => self.hosts[host].disk.set_compression(pools),
             // Simulated stores keep their tiny caches, so that rows are read again.
-            Effect::CacheBytes(_) => {}
+            Effect::Memory(_) => {}
             Effect::Compact => {
                 self.hosts[host].disk.compact();
                 self.plan_commit(host);
