@@ -25,7 +25,7 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 /// Three OSDs that recover only what clients wait for, seven objects at a time.
 fn without_recovery() -> Cluster {
     let mut c = settled(3);
-    c.cfg.pgs = 100;
+    c.cfg.pgs = 50;
     c.next_map(|inc, map| inc.set_flags(map, osdmap_flag::NORECOVER, true));
     c
 }
