@@ -51,7 +51,7 @@ def with_images(cluster: Cluster) -> None:
 
     def fio(*options: str) -> list[subprocess.Popen[bytes]]:
         command = ['fio', '--name=job', '--ioengine=rbd', '--pool=data', *options]
-        env = dict(cluster.env(), CEPH_ARGS='--rbd_cache=false')
+        env = dict(cluster.env, CEPH_ARGS='--rbd_cache=false')
         return [subprocess.Popen([*command, f'--rbdname={i}'], env=env, stdout=subprocess.DEVNULL) for i in images]
 
     for image in images:

@@ -202,6 +202,6 @@ mod tests {
         e.put(&push);
         let encoded = Vec::from(e.finish());
         assert!(encoded.capacity() < encoded.len() + 100, "{} for {} bytes", encoded.capacity(), encoded.len());
-        assert_eq!(denc::from_bytes::<PushOp>(encoded.into()).unwrap(), push);
+        assert_eq!(denc::from_bytes::<PushOp>(encoded).unwrap(), push);
     }
 }
