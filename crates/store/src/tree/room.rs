@@ -2,7 +2,7 @@
 //!
 //! What it replaces is free only after the commit, and that must not fail: the replay of the log would fail, too.
 
-use super::cells::{Blob, CELL};
+use super::cells::{Blob, CELL, Cells};
 use super::unwritable;
 use super::usage::IMAGE_BYTES_MAX;
 use super::version::Version;
@@ -22,6 +22,16 @@ pub const GAP_MIN: u64 = 4 * CELL;
 const MANIFEST_MARGIN: u64 = CELL / 2;
 /// A merge frees a segment only when it has copied all of it, so it may need space for one of each run, and then some.
 const SEGMENTS_PER_RESERVE: u64 = 16;
+
+/// What a writer has to forget if blobs that it has written are not committed after all.
+pub struct UndoPoint {
+    cells: Cells,
+    retired: usize,
+    free: usize,
+    manifest_growth: u64,
+    unmerged: usize,
+    is_merge_requested: bool,
+}
 
 /// The space that a device has without growing. What it has allocated leaves out `block.db`.
 pub fn held(device: &dyn BlockDevice) -> u64 {
@@ -48,21 +58,17 @@ impl Writer {
     /// unlike a merge they cannot wait.
     ///
     /// If the step does not fit even so, it is undone, and [`Self::is_refused`] is set.
-    pub fn retry_with_less_room<T>(&mut self, step: impl Fn(&mut Self) -> Result<T, KvError>) -> Result<T, KvError> {
+    fn retry_with_less_room<T>(&mut self, step: impl Fn(&mut Self) -> Result<T, KvError>) -> Result<T, KvError> {
         loop {
             let (len, room) = (self.storage.device().len(), self.storage.device().room_to_grow());
-            let (cells, retired, free) = (self.cells.clone(), self.retired.len(), self.free.len());
-            let progress = (self.manifest_growth, self.unmerged, self.is_merge_requested);
+            let before = self.undo_point();
             self.is_refused = false;
             let result = step(self);
             if !self.is_refused {
                 return result;
             }
             // The manifest is the last blob, so no header refers to anything that the step has written.
-            self.cells = cells;
-            self.retired.truncate(retired);
-            self.free.truncate(free);
-            (self.manifest_growth, self.unmerged, self.is_merge_requested) = progress;
+            self.undo(before);
             self.set_len(len).map_err(unwritable).inspect_err(|_| self.is_refused = false)?;
             if self.storage.device().room_to_grow() >= room {
                 return result;
@@ -70,9 +76,36 @@ impl Writer {
         }
     }
 
+    pub fn undo_point(&self) -> UndoPoint {
+        let Self { manifest_growth, unmerged, is_merge_requested, .. } = *self;
+        let (cells, retired, free) = (self.cells.clone(), self.retired.len(), self.free.len());
+        UndoPoint { cells, retired, free, manifest_growth, unmerged, is_merge_requested }
+    }
+
+    /// Nothing may have been committed since.
+    pub fn undo(&mut self, to: UndoPoint) {
+        self.cells = to.cells;
+        self.retired.truncate(to.retired);
+        self.free.truncate(to.free);
+        (self.manifest_growth, self.unmerged, self.is_merge_requested) =
+            (to.manifest_growth, to.unmerged, to.is_merge_requested);
+    }
+
+    /// Runs a step as [`Self::retry_with_less_room`] does, and once more with only what is necessary if it does not fit. The room
+    /// for merges and images is an estimate, since they change the size of the manifest.
+    pub fn retry_with_less_work<T>(&mut self, step: impl Fn(&mut Self) -> Result<T, KvError>) -> Result<T, KvError> {
+        let mut result = self.retry_with_less_room(&step);
+        if self.is_refused {
+            self.is_last_attempt = true;
+            result = self.retry_with_less_room(&step);
+            self.is_last_attempt = false;
+        }
+        result
+    }
+
     /// The same for a step that can be left undone; `false` if it does not fit.
     pub fn step_if_it_fits(&mut self, step: impl Fn(&mut Self) -> Result<bool, KvError>) -> Result<bool, KvError> {
-        match self.retry_with_less_room(step) {
+        match self.retry_with_less_work(step) {
             Err(KvError::Full(_)) if self.is_refused => Ok(false),
             result => result,
         }
@@ -109,7 +142,7 @@ impl Writer {
     }
 
     pub fn has_room_to_merge(&self) -> bool {
-        self.room_to_merge() >= MERGE_MIN
+        !self.is_last_attempt && self.room_to_merge() >= MERGE_MIN
     }
 
     /// Whether merges might end before there are enough small runs to begin one, each of which takes a whole cell.
@@ -157,7 +190,7 @@ impl Writer {
         let manifest = (self.next_manifest_len() + MANIFEST_MARGIN).next_multiple_of(CELL);
         let two_largest = |(first, second): (u64, u64), piece: u64| (first.max(piece), second.max(first.min(piece)));
         let (largest, second) = self.free_pieces(room).fold((0, 0), two_largest);
-        if self.is_last_attempt {
+        if self.is_last_attempt && second > 0 {
             return second;
         }
         if second >= manifest { largest } else { largest.saturating_sub(manifest).max(second) }

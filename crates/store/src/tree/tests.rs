@@ -723,6 +723,20 @@ fn small_checkpoints_do_not_use_up_the_last_cells() {
 }
 
 #[test]
+fn small_runs_are_merged_however_well_their_rows_compress() {
+    let base = with_gaps_of(&SimDisk::new(), &[5]);
+    for checkpoint in 0..100_u64 {
+        let mut overlay = Overlay::default();
+        let key = |n: u64| [&[7; 200][..], &(20 * checkpoint + n).to_be_bytes()].concat();
+        (0..20).for_each(|n| overlay.set(Table::Object, &key(n), Some(&[])));
+        base.apply(&overlay, Mark::first()).unwrap();
+        base.refresh().unwrap();
+        assert!(!base.visible().version.is_merging(), "checkpoint {checkpoint}");
+    }
+    assert_eq!(rows(&base).len(), 2000);
+}
+
+#[test]
 fn the_space_of_two_manifests_does_not_count_as_unused() {
     let disk = SimDisk::new();
     enlarge_manifest(&TreeBase::open(disk.kv.clone(), 10_000).unwrap());

@@ -168,12 +168,12 @@ impl Version {
         self.start_merge(0..self.runs.len());
     }
 
-    /// Begins a merge of the newest runs that have at most so many bytes together, if there are several. Returns the number of the
+    /// Begins a merge of the newest runs that take at most so many bytes together, if there are several. Returns the number of the
     /// run that grows from them.
     pub fn start_merge_of_newest(&mut self, bytes_max: u64) -> Option<usize> {
         let mut bytes = 0;
         let fits = |run: &&Run| {
-            bytes += run.bytes();
+            bytes += run.slices.iter().map(|slice| slice.segment.blob.len).sum::<u64>();
             run.phase == Phase::Complete && bytes <= bytes_max
         };
         let count = Some(self.runs.iter().take_while(fits).count()).filter(|count| *count > 1)?;

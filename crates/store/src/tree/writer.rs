@@ -27,7 +27,7 @@ const MERGED_PER_BYTE: usize = 2;
 const MERGED_PER_BYTE_OLDEST: usize = 4;
 /// A checkpoint may always deal with removed rows of this size. More can wait for the small steps of [`Writer::tidy`].
 const REMOVED_AT_ONCE: usize = 8 * SEGMENT_BYTES;
-/// Rows of this size fit into a cell with their index and filter.
+/// Runs of this size fit into a cell when they are merged, even if they then compress less well.
 const SMALL_RUNS_MAX: u64 = CELL / 4 * 3;
 /// Segments are synced each time this much was written. All at once, they would hold up the log on the same disk.
 const UNSYNCED_MAX: usize = 4 << 20;
@@ -44,7 +44,7 @@ pub struct Writer {
     pub reserve: u64,
     /// The device has refused a blob for lack of space. Unlike a failed sync, that puts nothing else in doubt.
     pub is_refused: bool,
-    /// The checkpoint did not fit, and is tried again with only what is necessary.
+    /// The commit did not fit, and is tried again with only what is necessary.
     pub is_last_attempt: bool,
     /// How much was written since the last sync.
     unsynced: usize,
@@ -138,14 +138,7 @@ impl Writer {
     }
 
     pub fn apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
-        let mut applied = self.retry_with_less_room(|writer| writer.try_apply(changes, mark));
-        if self.is_refused {
-            // The room for merges and images is an estimate, since they change the size of the manifest.
-            self.is_last_attempt = true;
-            applied = self.retry_with_less_room(|writer| writer.try_apply(changes, mark));
-            self.is_last_attempt = false;
-        }
-        applied
+        self.retry_with_less_work(|writer| writer.try_apply(changes, mark))
     }
 
     fn try_apply(&mut self, changes: &Overlay, mark: Mark) -> Result<(), KvError> {
@@ -194,7 +187,7 @@ impl Writer {
                 changes.drops(table).filter(|_| self.reads_old_rows).partition(is_large);
             left_out.extend(large_omaps);
             let mut dropped = Dropped::new(&storage, &cache, before.clone(), table, others);
-            dropped.limit_to(self.room_to_merge() / 2);
+            dropped.limit_to(if self.is_last_attempt { 0 } else { self.room_to_merge() / 2 });
             let at_end = storage.device().room_to_grow().unwrap_or(u64::MAX);
             dropped.limit_large_to((at_end.saturating_sub(changes.checkpoint_bytes()) / 2) as usize);
             let mut gone = dropped.next()?;
@@ -230,7 +223,7 @@ impl Writer {
             if version.runs[at].phase == Phase::Growing && self.has_room_to_merge() {
                 let is_oldest = at + 1 == version.runs.len();
                 let bytes = added * if is_oldest { MERGED_PER_BYTE_OLDEST } else { MERGED_PER_BYTE };
-                if let Some(first) = self.merge_into(version, at, bytes)? {
+                if let Some(first) = self.merge_into(version, at, bytes, self.room_to_merge())? {
                     (at, has_merged) = (first, true);
                 }
             }
@@ -238,13 +231,18 @@ impl Writer {
         Ok(has_merged)
     }
 
-    /// Merges the newest runs that fit into one cell together.
+    /// Merges the newest runs that fit into one cell together, wholly or not at all: there may be no room to continue later.
     fn merge_small_runs(&mut self, version: &mut Version) -> Result<(), KvError> {
         let mut merged = version.clone();
-        if let Some(growing) = merged.start_merge_of_newest(SMALL_RUNS_MAX)
-            && self.merge_into(&mut merged, growing, SEGMENT_BYTES)?.is_some()
-        {
+        let Some(growing) = merged.start_merge_of_newest(SMALL_RUNS_MAX) else { return Ok(()) };
+        let before = self.undo_point();
+        // Their rows may be many times as large as they are on the disk.
+        self.merge_into(&mut merged, growing, usize::MAX / 4, usize::MAX)?;
+        let merges = |version: &Version| version.runs.iter().filter(|run| run.phase == Phase::Growing).count();
+        if merges(&merged) == merges(version) {
             *version = merged;
+        } else {
+            self.undo(before);
         }
         Ok(())
     }
@@ -264,8 +262,14 @@ impl Writer {
     }
 
     /// Moves rows to a growing run from those before it; returns where these begin, or `None` if the first row fits
-    /// nowhere.
-    fn merge_into(&mut self, version: &mut Version, growing: usize, bytes: usize) -> Result<Option<usize>, KvError> {
+    /// nowhere. It stops after about `bytes` of rows, and before it has written `room`.
+    fn merge_into(
+        &mut self,
+        version: &mut Version,
+        growing: usize,
+        bytes: usize,
+        mut room: usize,
+    ) -> Result<Option<usize>, KvError> {
         let before = version.runs[..growing].iter().rposition(|run| run.phase != Phase::Merging);
         let first = before.map_or(0, |i| i + 1);
         // Each run records how far it has been merged.
@@ -276,7 +280,6 @@ impl Writer {
         let mut run = RunBuilder::compressing();
         // The last key that was merged.
         let mut last = Vec::new();
-        let mut room = self.room_to_merge();
         let is_complete = loop {
             if !rows.next()? {
                 break true;
