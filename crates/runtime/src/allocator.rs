@@ -56,9 +56,8 @@ pub(crate) fn release_unused_memory() {
     HUGE_PAGES.get().inspect(|pages| pages.release_unused());
 }
 
-/// The same, and the heap's free pages without the usual delay.
-pub(crate) fn release_free_memory() {
-    release_unused_memory();
+/// Gives the heap's free pages back to the system without the usual delay.
+pub(crate) fn trim_heap() {
     // SAFETY: it touches no block that is in use.
     unsafe { mi_collect(true) };
 }

@@ -5,13 +5,17 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use node::MemoryLimits;
 
 use crate::allocator;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The caches free no more than about this at a time, so a larger cut would not show before the next one.
+const CUT_STEP_MAX: usize = 32 << 20;
+/// After trimming the heap, the next time is so many times as far away as that took: the limit may be out of reach.
+const TRIM_PAUSE_FACTOR: u32 = 200;
 
 #[derive(Debug, Default)]
 pub(crate) struct MemoryTuner {
@@ -23,6 +27,7 @@ pub(crate) struct MemoryTuner {
     status: Option<File>,
     check_at: Duration,
     release_at: Duration,
+    trim_at: Duration,
 }
 
 impl MemoryTuner {
@@ -39,22 +44,23 @@ impl MemoryTuner {
             return None;
         }
         self.check_at = now + CHECK_EVERY;
-        if self.release_at <= now {
+        let has_too_much = self.limits.zip(self.resident()).is_some_and(|(limits, bytes)| bytes > limits.resident);
+        if self.release_at <= now || has_too_much {
             self.release_at = now + allocator::RELEASE_EVERY;
             allocator::release_unused_memory();
         }
-        let (limits, mut resident) = self.limits.zip(self.resident())?;
-        if resident > limits.resident {
-            allocator::release_free_memory();
-            resident = self.resident()?;
+        if self.trim_at <= now && has_too_much {
+            let began = Instant::now();
+            allocator::trim_heap();
+            self.trim_at = now + began.elapsed() * TRIM_PAUSE_FACTOR;
         }
-        self.adapt(limits, resident)
+        self.adapt(self.limits?, self.resident()?)
     }
 
     /// The caches grow more slowly than they shrink, because they take a while to fill what they were given.
     fn adapt(&mut self, limits: MemoryLimits, resident: usize) -> Option<usize> {
         match resident.checked_sub(limits.resident) {
-            Some(excess) => Some(self.cut_by(limits, self.cut + excess)),
+            Some(excess) => Some(self.cut_by(limits, self.cut + excess.min(CUT_STEP_MAX))),
             None if self.cut == 0 => None,
             None => Some(self.cut_by(limits, self.cut.saturating_sub((limits.resident - resident) / 4))),
         }

@@ -73,12 +73,12 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
     pub fn set_max_bytes(&mut self, max_bytes: usize) {
         self.max_bytes = max_bytes;
         let kept = max_bytes.max(self.bytes().saturating_sub(FREED_AT_ONCE_MAX));
-        while self.bytes() > kept {
-            if self.expired.len() == 0 {
-                self.start_generation(0);
-            }
-            self.free_expired(self.bytes() - kept);
-        }
+        let excess = |cache: &Self| cache.bytes().saturating_sub(kept);
+        self.free_expired(excess(self));
+        let bytes = excess(self);
+        self.older_bytes -= evict(&mut self.old, bytes);
+        let bytes = excess(self);
+        self.young_bytes -= evict(&mut self.young, bytes);
     }
 
     pub fn get<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
@@ -113,7 +113,9 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
         self.free_expired(2 * bytes);
         // Expired entries are left only after the limit was lowered.
         if self.young_bytes > self.max_bytes / 2 && self.expired.len() == 0 {
-            self.start_generation(self.young.len());
+            let empty = HashMap::with_capacity(self.young.len());
+            self.expired = std::mem::replace(&mut self.old, std::mem::replace(&mut self.young, empty)).into_iter();
+            self.older_bytes += std::mem::take(&mut self.young_bytes);
         }
     }
 
@@ -130,13 +132,6 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
         Some((key, found))
     }
 
-    /// No expired entries may be left.
-    fn start_generation(&mut self, capacity: usize) {
-        let young = std::mem::replace(&mut self.young, HashMap::with_capacity(capacity));
-        self.expired = std::mem::replace(&mut self.old, young).into_iter();
-        self.older_bytes += std::mem::take(&mut self.young_bytes);
-    }
-
     fn free_expired(&mut self, mut bytes: usize) {
         while bytes > 0 {
             let Some((_, (_, freed))) = self.expired.next() else {
@@ -148,6 +143,17 @@ impl<K: Hash + Eq + MemBytes, V: MemBytes + Clone> Recent<K, V> {
             bytes = bytes.saturating_sub(freed);
         }
     }
+}
+
+/// Removes any entries of at least this size together, or all. Returns their size.
+fn evict<K, V>(entries: &mut HashMap<K, (V, usize)>, bytes: usize) -> usize {
+    let (mut all, mut freed) = (entries.extract_if(|_, _| true), 0);
+    while freed < bytes
+        && let Some((_, (_, size))) = all.next()
+    {
+        freed += size;
+    }
+    freed
 }
 
 #[cfg(test)]
@@ -169,8 +175,8 @@ mod tests {
         (0..39).for_each(|n| cache.insert((n, 0), block.clone()));
         for (max, left) in [(40, 39), (30, 30), (2, 14), (2, 2), (0, 0)] {
             cache.set_max_bytes(max * MIB);
-            assert_eq!((cache.young.len() + cache.old.len() + cache.expired.len(), cache.bytes()), (left, left * MIB));
-            assert!(max < 30 || cache.young.contains_key(&(38, 0)) || cache.old.contains_key(&(38, 0)));
+            assert_eq!((cache.young.len() + cache.old.len(), cache.bytes()), (left, left * MIB));
+            assert!(max < 30 || cache.young.len() == 18);
         }
     }
 
