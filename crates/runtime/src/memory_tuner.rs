@@ -14,7 +14,7 @@ use crate::allocator;
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The caches free no more than about this at a time, so a larger cut would not show before the next one.
 const CUT_STEP_MAX: usize = 32 << 20;
-/// After trimming the heap, the next time is so many times as far away as that took: the limit may be out of reach.
+/// The pause after trimming the heap, as a multiple of the time that took. A process may never get below its limit.
 const TRIM_PAUSE_FACTOR: u32 = 200;
 
 #[derive(Debug, Default)]
