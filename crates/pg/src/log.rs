@@ -4,7 +4,7 @@
 //! - Entries are in strictly rising order of version; all are in `(tail, head]`. After a split the
 //!   last one may be older than `head`: the newest writes may have been the other PG's.
 //! - Dups are in order of version and request: after a merge two writes may have one version.
-//! - The indexes `requests` and `hashes` are built when they are first needed, and kept up to date from then on.
+//! - The indexes `requests` and `hashes` are built when they are first needed, and kept up to date until they are dropped.
 //!   A replica seldom needs either, and each costs a cache miss for every write.
 //! - `requests` names every request id of the entries and of the dups (what remains of trimmed entries,
 //!   so that an old resend is still recognised).
@@ -76,8 +76,9 @@ impl PgLog {
     /// A log as it was stored or sent.
     pub fn new(tail: EVersion, head: EVersion, entries: Vec<LogEntry>, mut dups: Vec<LogDup>) -> Self {
         dups.sort_by_key(dup_id);
-        let name_bytes = entries.iter().map(name_bytes).sum();
-        Self { head, tail, entries: entries.into(), name_bytes, dups: dups.into(), ..Self::default() }
+        let mut log = Self { head, tail, dups: dups.into(), ..Self::default() };
+        entries.into_iter().for_each(|entry| log.push(entry));
+        log
     }
 
     /// How many entries it holds.
@@ -185,8 +186,23 @@ impl PgLog {
             index_requests(requests, &self.entries, &entry);
         }
         entry.clean_regions.clean_offsets.shrink_to_fit();
+        self.push(entry);
+    }
+
+    /// The entry shares its name with the one before it about the same object: an image has thousands of them for each.
+    fn push(&mut self, mut entry: LogEntry) {
+        if entry.prior_version > self.tail
+            && let Some(prior) = self.find(entry.prior_version).filter(|prior| prior.soid.oid == entry.soid.oid)
+        {
+            entry.soid.oid = prior.soid.oid.clone();
+        }
         self.name_bytes += name_bytes(&entry);
         self.entries.push_back(entry);
+    }
+
+    /// Frees the indexes. They are built again if they are needed.
+    pub fn drop_indexes(&mut self) {
+        (self.requests, self.hashes) = Default::default();
     }
 
     /// Takes off the entries later than `head`, oldest first (Ceph: `rewind_from_head`).
@@ -199,7 +215,7 @@ impl PgLog {
         self.changed.extend(divergent.iter().map(|e| e.version));
         if !divergent.is_empty() {
             // An earlier entry may have the same request or hash.
-            (self.requests, self.hashes) = Default::default();
+            self.drop_indexes();
         }
         self.head = head;
         divergent
@@ -571,6 +587,22 @@ mod tests {
         let found = (0..300).filter_map(|v| l.find(EVersion::new(1, v))).map(|e| e.version.version);
         assert!(found.eq((11..=100).chain(150..=200)));
         assert_eq!(l.find(EVersion::new(2, 200)), None);
+    }
+
+    #[test]
+    fn entries_about_one_object_share_its_name_whether_they_are_loaded_or_appended() {
+        let write = |(version, prior, name): (u64, u64, &str)| LogEntry {
+            soid: HObject { oid: name.into(), ..HObject::default() },
+            prior_version: EVersion::new(1, prior),
+            ..entry(version)
+        };
+        let loaded = [(1, 0, "a"), (2, 0, "b"), (3, 1, "a")].map(write).into();
+        let mut l = PgLog::new(EVersion::ZERO, EVersion::new(1, 3), loaded, Vec::new());
+        // After a merge, a prior version may be that of another object.
+        [(4, 3, "a"), (5, 4, "c")].map(write).into_iter().for_each(|entry| l.append(entry));
+        let names: Vec<&[u8]> = l.entries().map(|e| e.soid.oid.as_bytes()).collect();
+        assert_eq!(names.concat(), b"abaac");
+        assert!(std::ptr::eq(names[0], names[2]) && std::ptr::eq(names[0], names[3]));
     }
 
     #[test]

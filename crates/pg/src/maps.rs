@@ -113,6 +113,9 @@ impl Pg {
             env.out.push(PgOutput::PgTempDone);
             env.out.push(PgOutput::MergeOff);
         }
+        if !leads {
+            self.pg.log.drop_indexes();
+        }
         self.role = Role::of(&self.pg);
         self.pg.last_peering_reset = self.pg.map.epoch;
         self.pg.entered(env, self.state_name());

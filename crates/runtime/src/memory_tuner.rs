@@ -16,6 +16,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CUT_STEP_MAX: usize = 32 << 20;
 /// The pause after trimming the heap, as a multiple of the time that took. A process may never get below its limit.
 const TRIM_PAUSE_FACTOR: u32 = 200;
+/// On a busy machine, much of that time may have been spent waiting for a processor.
+const TRIM_PAUSE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct MemoryTuner {
@@ -52,7 +54,7 @@ impl MemoryTuner {
         if self.trim_at <= now && has_too_much {
             let began = Instant::now();
             allocator::trim_heap();
-            self.trim_at = now + began.elapsed() * TRIM_PAUSE_FACTOR;
+            self.trim_at = now + (began.elapsed() * TRIM_PAUSE_FACTOR).min(TRIM_PAUSE_MAX);
         }
         self.adapt(self.limits?, self.resident()?)
     }

@@ -259,6 +259,18 @@ fn unfound_objects_are_given_up_many_at_a_time() {
 }
 
 #[test]
+fn a_copy_that_no_longer_leads_frees_the_indexes_of_its_log() {
+    let mut c = settled(3);
+    names("object", 100).iter().for_each(|name| write(&mut c, name));
+    let (first, next) = (c.leader(), (c.leader() + 1) % 3);
+    let bytes = |c: &Cluster| c.pg(first).unwrap().log_bytes();
+    let as_primary = bytes(&c);
+    c.next_map(|inc, _| _ = inc.new_primary_temp.insert(types::PgId::new(POOL, 0), next));
+    c.settle();
+    assert!(c.leader() == next && bytes(&c) < as_primary - 100 * 40, "{} of {as_primary} bytes", bytes(&c));
+}
+
+#[test]
 fn nothing_piles_up_for_an_unreachable_replica() {
     let mut c = settled(3);
     c.cut.insert((0, 2));
