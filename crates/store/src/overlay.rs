@@ -62,8 +62,11 @@ impl Overlay {
 
     /// That for each of them.
     pub fn sizes_set(&self) -> impl Iterator<Item = u64> {
-        let rows = Table::ALL.into_iter().flat_map(|table| self.rows(table));
-        rows.filter_map(|(key, value)| Some((key.len() + os::index_bytes(key.len()) + value?.len()) as u64))
+        Table::ALL.into_iter().flat_map(|table| self.sizes_set_in(table))
+    }
+
+    pub fn sizes_set_in(&self, table: Table) -> impl Iterator<Item = u64> {
+        self.rows(table).filter_map(|(key, value)| Some((key.len() + os::index_bytes(key.len()) + value?.len()) as u64))
     }
 
     /// Removes all changes, but keeps enough memory for those of a small transaction.

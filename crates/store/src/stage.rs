@@ -158,6 +158,17 @@ pub enum Task<'a> {
     Defragment(&'a Scattered),
 }
 
+impl Task<'_> {
+    /// Whether it may create an object, or give one data or an omap header.
+    pub fn adds_contents(self) -> bool {
+        let Self::Apply(txn, ..) = self else { return true };
+        txn.ops.iter().any(|op| {
+            matches!(op, TxOp::Create { .. } | TxOp::Touch { .. } | TxOp::Clone { .. } | TxOp::CloneRange { .. })
+                || matches!(op, TxOp::Write { .. } | TxOp::OmapSetHeader { .. })
+        })
+    }
+}
+
 impl<'a> Stage<'a> {
     /// Does all of `task`. `changes` must be empty. On an error the state is unchanged.
     pub fn run(shared: &'a Shared, state: &'a mut State, changes: &'a mut Changes, task: Task<'a>) -> Result<Staged> {

@@ -19,6 +19,7 @@ use crate::freed::RecentlyFreed;
 use crate::gather::Gatherers;
 use crate::holes::HolePuncher;
 use crate::key;
+use crate::kv::Table;
 use crate::onode::BLOCK;
 use crate::overlay::{Layers, Overlay};
 use crate::pack::Packer;
@@ -27,6 +28,7 @@ use crate::raw::SharedAllocator;
 use crate::recent::{ChunkCache, OnodeCache};
 use crate::record::Piece;
 use crate::space::Space;
+use crate::stage::Task;
 use crate::unpacked::Unpacked;
 use crate::volume::{Share, VolumeSpace};
 
@@ -405,7 +407,7 @@ impl Shared {
     pub fn measure_omaps(&self) {
         let base = self.read_state().layers.base.clone();
         // Damage is reported by whoever needs the rows.
-        if let Ok(bytes) = base.table_bytes(crate::kv::Table::Omap) {
+        if let Ok(bytes) = base.table_bytes(Table::Omap) {
             self.omap_bytes.store(bytes, Ordering::Relaxed);
         }
     }
@@ -513,18 +515,23 @@ impl Shared {
     /// Checks that a raw device has space for the checkpoint of the rows that are set, beside those that wait for one. A
     /// checkpoint that does not fit fails in every replay too, and the store could not be opened again.
     ///
+    /// A change that adds no object, data or omap may take the space that is kept back. It replaces rows, as the removal of a
+    /// clone does with a snapset and with the owners of its blocks.
+    ///
     /// # Errors
     /// Their size, and how much would fit.
-    pub fn check_room_for_rows(&self, state: &State, changes: &Overlay) -> Result<(), (u64, u64)> {
+    pub fn check_room_for_rows(&self, state: &State, task: Task, changes: &Overlay) -> Result<(), (u64, u64)> {
         let Layout::Raw(segments) = &self.devices.layout else { return Ok(()) };
         let bytes = if changes.checkpoint_bytes() < ROWS_CHECKED_MIN { 0 } else { changes.bytes_set() };
         if bytes < ROWS_CHECKED_MIN {
             return Ok(());
         }
+        let adds = task.adds_contents() || changes.sizes_set_in(Table::Omap).sum::<u64>() >= ROWS_CHECKED_MIN;
         // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
-        let kept = state.layers.checkpoint_bytes() + (4 * bytes).min(reserve(self.size()) / 2);
+        let margin = if adds { 4 * bytes } else { bytes };
+        let kept = state.layers.checkpoint_bytes() + margin.min(reserve(self.size()) / 2);
         // Merges need some space, and the OSD cannot start without writing maps.
-        let mut room = segments.room_keeping(reserve(self.size()) / 4);
+        let mut room = segments.room_keeping(if adds { reserve(self.size()) / 4 } else { 0 });
         if room < kept + bytes {
             let longest = state.layers.overlays().chain([changes]).flat_map(Overlay::sizes_set).max();
             // A merge may take the other half.

@@ -384,6 +384,49 @@ fn rows_can_be_removed_after_others_were_refused() {
     }
 }
 
+/// Deleting a clone sets the owners of its blocks again, and the snapset of its head.
+#[test]
+fn a_clone_can_be_removed_after_rows_were_refused() {
+    let (disk, mut rng) = (SimDisk::raw(SIZE, 32 * MIB, &[]), Rng(8));
+    let store = open(&disk);
+    store.submit(0, &first_txn()).unwrap();
+    let [head, clone] = [500, 501].map(object);
+    let data = Bytes::from(vec![7; MIB as usize]);
+    for off in (0..120).map(|n| n * MIB) {
+        run(&store, TxOp::Write { coll: COLL, oid: head.clone(), off, data: data.clone(), fadvise: 0 });
+    }
+    // In each group of blocks, there are ten different numbers of owners.
+    for off in (0..240).map(|group| group * MIB / 2) {
+        let share = |n: u64| TxOp::CloneRange {
+            coll: COLL,
+            oid: head.clone(),
+            dest: object(500 + n),
+            off,
+            len: n << 12,
+            dest_off: off,
+        };
+        store.submit(0, &Transaction { ops: (1..=10).map(share).collect() }).unwrap();
+        store.commit_step().unwrap();
+    }
+    let snapset = |rng: &mut Rng| {
+        let value = (0..50_000).map(|_| rng.next() as u8).collect();
+        TxOp::SetAttrs { coll: COLL, oid: head.clone(), attrs: [("snapset".into(), value)].into() }
+    };
+    run(&store, snapset(&mut rng));
+    store.close().unwrap();
+    let store = open(&disk);
+    for n in (1000..).take_while(|_| store.statfs().available > MIB) {
+        run(&store, write(object(n), 1 << 20));
+    }
+    let fits = |n: &u64| store.submit(0, &log_of(*n, 150, &mut rng)).is_ok() && store.commit_step().is_ok();
+    assert!((0..500).take_while(fits).count() < 500);
+    run(&store, TxOp::Remove { coll: COLL, oid: clone });
+    run(&store, snapset(&mut rng));
+    let disk = disk.crash(CrashLoss::All, &mut |_| 0);
+    write_for_osd(&open(&disk), 200_000).unwrap();
+    check(&disk);
+}
+
 #[test]
 fn fsck_says_if_the_replay_has_no_space() {
     let (mut disk, mut rng, mut numbers) = (full_of_data(&[]).0, Rng(6), 0..1000);
