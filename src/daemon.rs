@@ -486,6 +486,8 @@ fn open_store(
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);
         options.compression_threads = compression_threads();
+        // Until the OSD has loaded its PGs and sizes the caches. Their logs would fill a larger one, and are never read again.
+        options.kv_cache_bytes = 8 << 20;
     }
     StoreDisk::open(&path, options).map_err(explain)
 }

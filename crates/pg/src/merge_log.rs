@@ -137,7 +137,8 @@ pub fn replica_missing(log: &PgLog, their_info: &mut PgInfo, theirs: &PgLogData,
     merge_divergent(log, their_missing, their_info, common, divergent);
     their_info.last_update = their_info.last_update.min(common);
     their_info.last_complete = match their_missing.oldest_need() {
-        Some(first) => theirs.log.iter().map(|e| e.version).take_while(|v| *v < first).last().unwrap_or(EVersion::ZERO),
+        // Up to the common write the logs are the same, and theirs was only sent in part.
+        Some(first) => log.last_before(first.min(common)).map_or(EVersion::ZERO, |e| e.version),
         None => their_info.last_update,
     };
     true

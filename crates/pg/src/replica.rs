@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use messages::{Body, MOSDPGInfo2, MOSDPGLog, MOSDPGNotify2, Message};
 use node::{Level, Token};
-use types::{EVersion, Epoch, HObject, OsdId, PgInfo, PgNotify, PgQuery, PgQueryKind};
+use types::{EVersion, Epoch, HObject, OsdId, PgInfo, PgLogData, PgNotify, PgQuery, PgQueryKind};
 
 use crate::choose::LEAVES_OUT_FULL;
 use crate::copy::{OnCommit, PgCopy};
@@ -217,8 +217,8 @@ impl Replica {
                 return env.cluster_log(Level::Error, text);
             }
             pg.admit_log_of_target(env, &m.log);
-            self.restart_as_backfill_target(pg, &m);
-        } else if !self.follow_log(pg, env, &m) {
+            self.restart_as_backfill_target(pg, &m.info, m.log);
+        } else if !self.follow_log(pg, env, &m.info, m.log) {
             return;
         }
         if let Some(lease) = &m.lease {
@@ -229,16 +229,16 @@ impl Replica {
 
     /// We are backfilled from the start. The objects stay: backfill compares their versions and replaces those that
     /// differ (Ceph: `reset_backfill_claim_log`).
-    fn restart_as_backfill_target(&mut self, pg: &mut PgCopy, m: &MOSDPGLog) {
-        pg.info = PgInfo { pgid: pg.info.pgid, ..m.info.clone() };
-        pg.log.replace(m.log.clone());
+    fn restart_as_backfill_target(&mut self, pg: &mut PgCopy, info: &PgInfo, log: PgLogData) {
+        pg.info = PgInfo { pgid: pg.info.pgid, ..info.clone() };
+        pg.log.replace(log);
         pg.info.log_tail = pg.log.tail;
         pg.missing.clear();
         pg.dirty.big = true;
     }
 
-    fn follow_log(&mut self, pg: &mut PgCopy, env: &mut Env, m: &MOSDPGLog) -> bool {
-        match merge_log(&mut pg.log, &mut pg.missing, &mut pg.info, &m.info, m.log.clone()) {
+    fn follow_log(&mut self, pg: &mut PgCopy, env: &mut Env, info: &PgInfo, log: PgLogData) -> bool {
+        match merge_log(&mut pg.log, &mut pg.missing, &mut pg.info, info, log) {
             Ok(removed) => {
                 pg.remove_objects(removed);
                 pg.dirty.big = true;

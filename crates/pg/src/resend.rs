@@ -92,7 +92,7 @@ impl Primary {
                     ask.extend(
                         requested
                             .iter()
-                            .filter_map(|o| Some((*o, self.missing_question(*o)?)))
+                            .filter_map(|o| Some((*o, self.missing_question(pg, *o)?)))
                             .map(|(o, (kind, since))| (o, kind, since)),
                     );
                 }

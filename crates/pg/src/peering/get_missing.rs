@@ -33,18 +33,20 @@ impl Primary {
         self.blocked_by = requested.clone();
         self.set_step(pg, env, Step::GetMissing { requested });
         for osd in ask {
-            if let Some((kind, since)) = self.missing_question(osd) {
+            if let Some((kind, since)) = self.missing_question(pg, osd) {
                 pg.ask(env, osd, kind, since);
             }
         }
         self.got_all_missing(pg, env);
     }
 
-    /// What to ask a member for, so that its divergent writes show: its log since it last went active. Writes before
-    /// that are agreed on, unless that activation was interrupted.
-    pub(crate) fn missing_question(&self, osd: OsdId) -> Option<(PgQueryKind, EVersion)> {
+    /// What to ask a member for, so that its divergent writes show: its log after the newest write of ours that it can have.
+    /// If it lacks that one too, we ask again for all. Ceph asks for the log since the member last went active, which is the
+    /// whole log as a rule, and an OSD that returns is asked by all its PGs at once.
+    pub(crate) fn missing_question(&self, pg: &PgCopy, osd: OsdId) -> Option<(PgQueryKind, EVersion)> {
         let info = self.peers.info.get(&osd)?;
-        let since = EVersion::new(info.last_epoch_started, 0);
+        let newest = pg.log.find(info.last_update).or_else(|| pg.log.last_before(info.last_update));
+        let since = newest.map_or(pg.log.tail, |e| e.version);
         Some(if info.log_tail <= since { (PgQueryKind::Log, since) } else { (PgQueryKind::FullLog, EVersion::ZERO) })
     }
 

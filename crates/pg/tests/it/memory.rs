@@ -183,7 +183,7 @@ fn a_log_with_long_names_takes_no_more_memory() {
         (0..200).for_each(|n| write(&mut c, &format!("{n:len$}")));
         [0, 1].map(|osd| c.pg(osd).unwrap().log_bytes())
     });
-    assert!((0..2).all(|osd| bytes[1][osd].abs_diff(bytes[0][osd]) < 4000), "{bytes:?}");
+    assert!((0..2).all(|osd| (80..105).contains(&(100 * bytes[1][osd] / bytes[0][osd]))), "{bytes:?}");
 }
 
 #[test]
@@ -268,6 +268,24 @@ fn a_copy_that_no_longer_leads_frees_the_indexes_of_its_log() {
     c.next_map(|inc, _| _ = inc.new_primary_temp.insert(types::PgId::new(POOL, 0), next));
     c.settle();
     assert!(c.leader() == next && bytes(&c) < as_primary - 100 * 40, "{} of {as_primary} bytes", bytes(&c));
+}
+
+#[test]
+fn a_member_that_returns_sends_only_its_divergent_writes() {
+    for divergent in [0, 3] {
+        let mut c = settled(3);
+        names("old", 50).iter().for_each(|name| write(&mut c, name));
+        let [away, next, last] = [0, 1, 2].map(|n| (c.leader() + n) % 3);
+        c.lossy.extend([(away, next), (away, last)]);
+        names("old", divergent).iter().for_each(|name| write(&mut c, name));
+        c.kill(away);
+        c.lossy.clear();
+        c.next_map(|inc, _| _ = inc.new_primary_affinity.insert(away, 0));
+        c.logs_sent.clear();
+        write_without(&mut c, &[away], &names("new", 5));
+        assert_eq!(c.logs_sent, [(away, divergent), (c.leader(), 5)]);
+        assert!(c.compare().starts_with("55 objects, identical"), "{}", c.compare());
+    }
 }
 
 #[test]

@@ -138,6 +138,8 @@ pub struct Cluster {
     copied: Vec<Message>,
     /// Bytes of data in pushes.
     pub pushed: usize,
+    /// For each log that was sent: by whom, and how many entries it had.
+    pub logs_sent: Vec<(OsdId, usize)>,
     /// The most clones that a piece or a pull of a clone has described.
     pub most_clones_described: usize,
     /// How many maps were read for PGs that a peer's message has created.
@@ -228,6 +230,7 @@ impl Cluster {
             pushed: 0,
             most_clones_described: 0,
             maps_read_for_peers: 0,
+            logs_sent: Vec::new(),
             spliced: 0,
             bytes_read: 0,
             scrub_reads: Vec::new(),
@@ -414,6 +417,9 @@ impl Cluster {
                             *refusal = messages::PushOp { soid: refusal.soid.clone(), ..Default::default() };
                         }
                         self.pushed += m.pushes.iter().map(|p| p.data.len()).sum::<usize>();
+                    }
+                    if let Body::MOSDPGLog(m) = &msg.body {
+                        self.logs_sent.push((osd, m.log.log.len()));
                     }
                     self.count_snapsets(&msg.body);
                     self.net.push_back((osd, to, recoded(msg)));
