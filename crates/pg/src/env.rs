@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn logs_with_long_names_are_shorter_if_they_would_exceed_their_share_of_memory() {
         let entries = |pgs| [0, 120, 400, 2000].map(|len| PgConfig::new(&Config::daemon(), pgs).pg_log_entries(len));
-        assert_eq!(entries(100), [3000, 3000, 1581, 427]);
+        assert_eq!(entries(100), [3000, 3000, 1521, 398]);
         assert_eq!(entries(1), [10_000; 4]);
     }
 

@@ -175,7 +175,7 @@ impl PgLog {
     }
 
     /// Adds the next write.
-    pub fn append(&mut self, mut entry: LogEntry) {
+    pub fn append(&mut self, entry: LogEntry) {
         assert!(entry.version > self.head, "{} after {}", entry.version, self.head);
         self.head = entry.version;
         self.changed.push(entry.version);
@@ -185,7 +185,6 @@ impl PgLog {
         if let Some(requests) = self.requests.get_mut() {
             index_requests(requests, &self.entries, &entry);
         }
-        entry.clean_regions.clean_offsets.shrink_to_fit();
         self.push(entry);
     }
 
@@ -607,7 +606,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_small() {
-        assert!(size_of::<LogEntry>() <= 192, "{} bytes an entry", size_of::<LogEntry>());
+        assert!(size_of::<LogEntry>() <= 168, "{} bytes an entry", size_of::<LogEntry>());
     }
 
     fn keys(changes: &LogChanges) -> (Vec<u64>, Vec<u64>, usize) {

@@ -8,9 +8,7 @@ use std::collections::BTreeMap;
 
 use os::Transaction;
 use sorted::SortedSet;
-use types::{
-    EVersion, HObject, LogEntry, LogOp, MissingItem, ObjectModDesc, ObjectStatSum, OsdReqId, RareOfEntry, Version,
-};
+use types::{EVersion, HObject, LogEntry, LogOp, MissingItem, ObjectStatSum, OsdReqId, RareOfEntry, Version};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -178,7 +176,6 @@ impl Primary {
             user_version: recorded.user_version,
             return_code: recorded.return_code,
             rare: RareOfEntry { op_returns: recorded.op_returns, ..RareOfEntry::default() }.boxed(),
-            mod_desc: ObjectModDesc::unrollbackable(),
             ..LogEntry::default()
         };
         let (txn, stats) = (Transaction::new(), ObjectStatSum::default());

@@ -9,6 +9,7 @@
 
 pub mod addr;
 mod block_crcs;
+mod clean_regions;
 pub mod command;
 pub mod conf;
 pub mod counters;
@@ -55,6 +56,7 @@ mod zeros;
 
 pub use addr::{AddrType, EntityAddr, EntityAddrVec};
 pub use block_crcs::{BlockCrcs, crc32c_of_blocks};
+pub use clean_regions::ObjectCleanRegions;
 pub use crc::{crc32c, crc32c_continued, crc32c_zeros};
 pub use data_segment::{DataSegment, KnownCrcs};
 pub use dumps::pg_autoscale_mode_name;
@@ -83,7 +85,7 @@ pub use osd_op::{OpArgs, OsdOp, alloc_hint, op, op_flag, osd_flag};
 pub use osd_stat::{HbPing, ObjectStorePerfStat, OsdStat, PingTimes, Pow2Hist, StoreStatfs};
 pub use past_intervals::{CompactInterval, PastIntervals, PgInterval};
 pub use pg_info::{PgFastInfo, PgHistory, PgInfo, PgLease, PgLeaseAck, PgNotify, PgQuery, PgQueryKind};
-pub use pg_log::{LogDup, LogEntry, LogOp, ObjectCleanRegions, ObjectModDesc, OpReturn, PgLogData, RareOfEntry};
+pub use pg_log::{LogDup, LogEntry, LogOp, ObjectModDesc, OpReturn, PgLogData, RareOfEntry};
 pub use pool::{CRUSH_ITEM_NONE, PgPool, PoolSnapInfo};
 pub use pool_opts::{PoolOptValue, PoolOpts};
 pub use recovery::{ObjectRecoveryInfo, ObjectRecoveryProgress, PullOp, PushOp, PushReplyOp};

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use denc::{Decode, DecodeError, Decoder, Encode, Encoder};
 use triomphe::Arc;
 
+use crate::clean_regions::ObjectCleanRegions;
 use crate::features;
 use crate::hobject::HObject;
 use crate::ids::EVersion;
-use crate::pg_log::{LogEntry, ObjectCleanRegions};
+use crate::pg_log::LogEntry;
 
 /// `pg_missing_item`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

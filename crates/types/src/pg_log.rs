@@ -1,13 +1,13 @@
-//! A PG's log: its entries, records of older requests, and which parts of an object an entry changed.
+//! A PG's log: its entries, and records of older requests.
 
 use std::fmt;
 
 use denc::{ByteStr, Decode, DecodeError, Decoder, Encode, Encoder};
 
+use crate::clean_regions::ObjectCleanRegions;
 use crate::framed::framed;
 use crate::hobject::HObject;
 use crate::ids::{EVersion, Epoch, OsdReqId, PgId, SnapId, Version};
-use crate::interval_set::IntervalSet;
 use crate::time::UTime;
 
 /// What a [`LogEntry`] did to its object.
@@ -91,7 +91,7 @@ impl Default for ObjectModDesc {
 
 impl ObjectModDesc {
     /// What replicated pools write (Ceph: `mark_unrollbackable`).
-    pub fn unrollbackable() -> Self {
+    fn unrollbackable() -> Self {
         Self { can_local_rollback: false, ..Self::default() }
     }
 }
@@ -116,97 +116,6 @@ impl Decode for ObjectModDesc {
                 max_required_version: v.min(2), // later versions are compatible with 2
                 ops: d.get()?,
             })
-        })
-    }
-}
-
-/// `ObjectCleanRegions`: which parts of an object an entry did not change, so that recovery copies only the others.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObjectCleanRegions {
-    pub clean_offsets: IntervalSet,
-    pub clean_omap: bool,
-    pub new_object: bool,
-}
-
-/// The maximum number of clean intervals (Ceph: `osd_object_clean_region_max_num_intervals`).
-const CLEAN_INTERVALS_MAX: usize = 10;
-/// The range of all offsets.
-const ALL_BYTES: u64 = u64::MAX;
-
-impl Default for ObjectCleanRegions {
-    /// Nothing was changed.
-    fn default() -> Self {
-        Self { clean_offsets: [(0, ALL_BYTES)].into_iter().collect(), clean_omap: true, new_object: false }
-    }
-}
-
-impl ObjectCleanRegions {
-    pub fn fully_dirty() -> Self {
-        Self { clean_offsets: IntervalSet::new(), clean_omap: false, new_object: true }
-    }
-
-    pub fn mark_data_region_dirty(&mut self, offset: u64, len: u64) {
-        self.clean_offsets.erase(offset, len);
-        self.trim();
-    }
-
-    pub fn mark_omap_dirty(&mut self) {
-        self.clean_omap = false;
-    }
-
-    pub fn mark_fully_dirty(&mut self) {
-        *self = Self::fully_dirty();
-    }
-
-    /// The ranges of data that may have changed.
-    pub fn dirty_data(&self) -> IntervalSet {
-        let mut dirty = IntervalSet::from_iter([(0, ALL_BYTES)]);
-        dirty.subtract(&self.clean_offsets);
-        dirty
-    }
-
-    /// Combines this with the entry that follows: what neither of them changed.
-    pub fn merge(&mut self, o: &Self) {
-        self.clean_offsets.intersection_of(&o.clean_offsets);
-        self.clean_omap &= o.clean_omap;
-        self.trim();
-    }
-
-    /// Drops the shortest intervals if there are too many, so that their data counts as changed.
-    fn trim(&mut self) {
-        while self.clean_offsets.num_intervals() > CLEAN_INTERVALS_MAX {
-            let Some((start, len)) = self.clean_offsets.iter().min_by_key(|(_, len)| *len) else { return };
-            self.clean_offsets.erase(start, len);
-        }
-    }
-}
-
-impl fmt::Display for ObjectCleanRegions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (omap, new) = (u8::from(self.clean_omap), u8::from(self.new_object));
-        write!(f, "clean_offsets: {}, clean_omap: {omap}, new_object: {new}", self.clean_offsets)
-    }
-}
-
-impl Encode for ObjectCleanRegions {
-    fn encode(&self, e: &mut Encoder) {
-        e.versioned(1, 1, |e| {
-            e.put(&self.clean_offsets);
-            e.bool(self.clean_omap);
-            e.bool(self.new_object);
-        });
-    }
-}
-
-// Not `framed!`, which starts with the default value, and that allocates.
-impl Decode for ObjectCleanRegions {
-    const MIN_SIZE: usize = 6;
-    fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
-        d.versioned("ObjectCleanRegions", 1, |d, v| {
-            if v < 1 {
-                return Err(DecodeError::TooOld { what: "ObjectCleanRegions", version: v });
-            }
-            Ok(Self { clean_offsets: d.get()?, clean_omap: d.bool()?, new_object: d.bool()? })
         })
     }
 }
@@ -244,7 +153,6 @@ pub struct LogEntry {
     pub user_version: Version,
     pub reqid: OsdReqId,
     pub mtime: UTime,
-    pub mod_desc: ObjectModDesc,
     pub clean_regions: ObjectCleanRegions,
     pub return_code: i32,
     /// `None` if all of its fields are empty.
@@ -263,6 +171,8 @@ pub struct RareOfEntry {
     /// By index in `extra_reqids`.
     pub extra_reqid_return_codes: Vec<(u32, i32)>,
     pub op_returns: Vec<OpReturn>,
+    /// `None` if the entry cannot be rolled back.
+    pub mod_desc: Option<ObjectModDesc>,
 }
 
 impl RareOfEntry {
@@ -272,6 +182,7 @@ impl RareOfEntry {
         extra_reqids: Vec::new(),
         extra_reqid_return_codes: Vec::new(),
         op_returns: Vec::new(),
+        mod_desc: None,
     };
 
     /// For [`LogEntry::rare`].
@@ -358,7 +269,7 @@ impl Encode for LogEntry {
             }
             e.blob(&rare.snaps_raw);
             e.u64(self.user_version);
-            e.put(&self.mod_desc);
+            e.put(rare.mod_desc.as_ref().unwrap_or(&ObjectModDesc::unrollbackable()));
             e.put(&rare.extra_reqids);
             if self.is_error() {
                 e.i32(self.return_code);
@@ -392,7 +303,8 @@ impl Decode for LogEntry {
                 prior_version = d.get()?;
             }
             rare.snaps_raw = d.blob()?.to_vec();
-            let (user_version, mod_desc) = (d.u64()?, d.get()?);
+            let user_version = d.u64()?;
+            rare.mod_desc = Some(d.get()?).filter(|desc| *desc != ObjectModDesc::unrollbackable());
             rare.extra_reqids = d.get()?;
             let mut return_code = if op == LogOp::Error { d.i32()? } else { 0 };
             if v >= 12 && !rare.extra_reqids.is_empty() {
@@ -406,19 +318,7 @@ impl Decode for LogEntry {
                 rare.op_returns = d.get()?;
             }
             let rare = rare.boxed();
-            Ok(Self {
-                op,
-                soid,
-                version,
-                prior_version,
-                user_version,
-                reqid,
-                mtime,
-                mod_desc,
-                clean_regions,
-                return_code,
-                rare,
-            })
+            Ok(Self { op, soid, version, prior_version, user_version, reqid, mtime, clean_regions, return_code, rare })
         })
     }
 }

@@ -15,9 +15,7 @@ use messages::MOSDOp;
 use os::TxOp;
 use types::errno::{EBUSY, EINVAL, EIO, ENOENT};
 use types::osd_op::op_flag;
-use types::{
-    HObject, IntervalSet, LogEntry, LogOp, ObjectInfo, ObjectModDesc, SNAP_HEAD, SnapId, SnapSet, object_flag, osd_flag,
-};
+use types::{HObject, IntervalSet, LogEntry, LogOp, ObjectInfo, SNAP_HEAD, SnapId, SnapSet, object_flag, osd_flag};
 
 use super::exec::{Exec, OI_NAME, SS_NAME, Step, Stop};
 use super::limits::OVERLAP_RANGES_KEPT;
@@ -182,7 +180,6 @@ impl Exec<'_, '_> {
             prior_version: before.version,
             user_version: before.user_version,
             mtime: self.obs.oi.mtime,
-            mod_desc: ObjectModDesc::unrollbackable(),
             ..LogEntry::default()
         };
         entry.set_snaps(&snaps);

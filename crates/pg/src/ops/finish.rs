@@ -11,9 +11,7 @@ use messages::{MOSDOp, MOSDOpReply, OpResult};
 use os::{Transaction, TxOp};
 use types::errno::{EAGAIN, EDQUOT, EINVAL, ENOENT, ENOSPC, EOVERFLOW};
 use types::pool::flag;
-use types::{
-    EVersion, HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, OpReturn, RareOfEntry, Version, osd_flag,
-};
+use types::{EVersion, HObject, LogEntry, LogOp, ObjectStatSum, OpReturn, RareOfEntry, Version, osd_flag};
 
 use super::access::calls;
 use super::clone::TxnHead;
@@ -218,7 +216,6 @@ impl Exec<'_, '_> {
             reqid: self.env.reqid,
             mtime: self.msg.mtime,
             return_code: if self.access.returnvec { result } else { 0 },
-            mod_desc: ObjectModDesc::unrollbackable(),
             clean_regions: self.clean,
             rare: rare.boxed(),
         });
@@ -292,7 +289,6 @@ fn error_entry(env: &OpEnv, soid: HObject, errno: Errno, op_returns: Vec<OpRetur
         reqid: env.reqid,
         return_code: -errno,
         rare: RareOfEntry { op_returns, ..RareOfEntry::default() }.boxed(),
-        mod_desc: ObjectModDesc::unrollbackable(),
         ..LogEntry::default()
     }
 }

@@ -3,7 +3,7 @@
 
 use denc::to_bytes;
 use os::{ReadError, Transaction, TxOp};
-use types::{HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, SnapId, SnapSet, UTime, features};
+use types::{HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, SnapId, SnapSet, UTime, features};
 
 use super::exec::{OI_NAME, SS_NAME};
 use super::{OpEnv, WriteSet};
@@ -97,7 +97,6 @@ fn record(
         version,
         prior_version,
         mtime: UTime::ZERO,
-        mod_desc: ObjectModDesc::unrollbackable(),
         ..LogEntry::default()
     };
     if soid.is_snap() {
@@ -185,12 +184,6 @@ pub fn unshare_head(env: &mut OpEnv, head: &HObject, mut set: SnapSet) -> Option
     let context = env.contexts.load(store, coll, head).ok().filter(|context| context.obs.exists).cloned();
     let contexts = context.map(|context| ObjectContext { ssc: set.into(), ..context }).into_iter().collect();
     // The only kind of entry that makes nothing missing.
-    let entry = LogEntry {
-        op: LogOp::Error,
-        soid: head.clone(),
-        version: env.next_version,
-        mod_desc: ObjectModDesc::unrollbackable(),
-        ..LogEntry::default()
-    };
+    let entry = LogEntry { op: LogOp::Error, soid: head.clone(), version: env.next_version, ..LogEntry::default() };
     Some(Box::new(WriteSet { txn, log: vec![entry], contexts, stats, reply: None, effects: None }))
 }

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use denc::{ByteStr, to_bytes};
 use os::{Coll, ReadError, Transaction, TxOp};
 use types::{
-    EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectModDesc, ObjectStatSum, SnapId, SnapSet, UTime, features,
-    object_flag,
+    EVersion, HObject, LogEntry, LogOp, ObjectInfo, ObjectStatSum, SnapId, SnapSet, UTime, features, object_flag,
 };
 
 use super::exec::{OI_NAME, SS_NAME};
@@ -147,7 +146,6 @@ impl Trim {
             version,
             prior_version: info.version,
             mtime: self.mtime,
-            mod_desc: ObjectModDesc::unrollbackable(),
             ..LogEntry::default()
         });
         version

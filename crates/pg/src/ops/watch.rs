@@ -6,7 +6,7 @@ use os::{Transaction, TxOp};
 use sorted::SortedMap;
 use types::errno::{EFBIG, ENOENT, ENOTCONN, ETIMEDOUT};
 use types::osd_op::watch_op;
-use types::{HObject, LogEntry, LogOp, ObjectModDesc, ObjectStatSum, WatchInfo, object_flag};
+use types::{HObject, LogEntry, LogOp, ObjectStatSum, WatchInfo, object_flag};
 
 use super::exec::{Exec, OI_NAME, Step};
 use super::limits::WATCHERS_MAX;
@@ -153,14 +153,8 @@ fn change_watchers(
     let mut txn = Transaction::new();
     let oi = to_bytes(&after.obs.oi, types::features::ALL);
     txn.push(TxOp::SetAttrs { coll, oid: soid.clone().into(), attrs: [(OI_NAME.clone(), oi)].into() });
-    let entry = LogEntry {
-        op: LogOp::Modify,
-        soid: soid.clone(),
-        version,
-        prior_version: before,
-        mod_desc: ObjectModDesc::unrollbackable(),
-        ..LogEntry::default()
-    };
+    let entry =
+        LogEntry { op: LogOp::Modify, soid: soid.clone(), version, prior_version: before, ..LogEntry::default() };
     Some(Box::new(WriteSet {
         txn,
         log: vec![entry],
