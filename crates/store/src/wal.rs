@@ -14,7 +14,7 @@
 //! Changes that are too large for the ring are stored in separate blocks, which are written and synced before the
 //! record that refers to them (see [`crate::record::SpilledMeta`]).
 //! A batch is written in one piece, and the next one only after it was synced. So a crash can damage only the last
-//! batch. An intact batch after a damaged one means that something else changed the log, and the store refuses to open.
+//! batch. Another batch after a damaged one means that something else changed the log, and the store refuses to open.
 //! The checksum covers position and tag, so batches of earlier rounds or other stores are never accepted. Nor is data of
 //! an earlier round that looks like a batch, if clients cannot know the tag ([`crate::Superblock::log_tag`]).
 //!
@@ -49,6 +49,9 @@ const GROWTH: u64 = 1 << 20;
 /// The size of these writes.
 const ZEROS: usize = 256 << 10;
 
+/// So many unreadable blocks at the beginning of the ring may be ignored. The page cache can fail 2 MiB for one bad sector.
+const BAD_BLOCKS_MAX: usize = 512;
+
 /// A larger buffer is not kept.
 const BUFFER_MAX: usize = 2 << 20;
 
@@ -59,7 +62,7 @@ pub enum WalError {
     Io(#[from] io::Error),
     #[error(
         "the log is damaged: transaction {expected} at byte {at} of `wal` is unreadable, but transaction {later} \
-         after it is intact, so going on would lose acknowledged writes"
+         was logged after it, so going on would lose acknowledged writes"
     )]
     Damaged { at: u64, expected: u64, later: u64 },
     #[error("the log belongs to another store")]
@@ -190,7 +193,7 @@ impl Wal {
     }
 
     /// Checks that the log and the mark belong together. The batch at the beginning of the file tells the log's round, unless
-    /// it is torn or unreadable. The mark is never more than one ring behind it, nor in a later round.
+    /// it is torn or unreadable. The mark is less than one ring behind it, and not in a later round.
     fn check_round(&self) -> Result<(), WalError> {
         let mut raw = [0; HEADER];
         if self.file.device.len() >= HEADER as u64 {
@@ -200,7 +203,7 @@ impl Wal {
         let error = match header {
             Header { tag, .. } if tag != self.tag => WalError::Foreign,
             Header { pos, .. } if self.tail.saturating_sub(pos) > self.file.ring => WalError::OldLog,
-            Header { pos, .. } if pos.saturating_sub(self.tail) > self.file.ring => WalError::OldMetadata,
+            Header { pos, .. } if pos.saturating_sub(self.tail) >= self.file.ring => WalError::OldMetadata,
             _ => return Ok(()),
         };
         if matches!(self.read_body(0, &header, raw), Ok(Some(_))) { Err(error) } else { Ok(()) }
@@ -218,7 +221,7 @@ impl Wal {
             if found.is_none() && !self.head.is_multiple_of(self.file.ring) {
                 found = match self.read_batch(round_end, expected) {
                     // What is there is almost always outdated. If not, later batches show it.
-                    Err(_) if self.has_room_for_a_block() && self.read_header(round_end).is_err() => None,
+                    Err(_) if self.read_header(round_end).is_err() && self.hides_one_batch_at_most() => None,
                     batch => batch?.map(|b| (round_end, b)),
                 };
             }
@@ -240,9 +243,11 @@ impl Wal {
         Ok(())
     }
 
-    /// If so, a batch that has gone to the beginning of the ring shares its first block with no other.
-    fn has_room_for_a_block(&self) -> bool {
-        self.head % self.file.ring + 2 * BLOCK <= self.file.device.len().min(self.file.ring)
+    /// Whether the unreadable blocks at the beginning of the ring end within a batch that may have gone there. That batch is
+    /// longer than what is left behind the head, less its padding.
+    fn hides_one_batch_at_most(&self) -> bool {
+        let left = self.file.device.len().min(self.file.ring).saturating_sub(self.head % self.file.ring);
+        (1..left / BLOCK).take(BAD_BLOCKS_MAX).any(|n| self.file.device.read_at(n * BLOCK, &mut [0; HEADER]).is_ok())
     }
 
     fn read_header(&self, pos: u64) -> Result<Option<(Header, [u8; HEADER])>, WalError> {
@@ -312,7 +317,7 @@ impl Wal {
         Ok(is_intact.then(|| body.freeze()))
     }
 
-    /// Searches the rest of the ring for an intact batch with a later transaction.
+    /// Searches the rest of the ring for a batch with a later transaction. Even a torn one shows that those before it were synced.
     fn refuse_if_anything_follows(&self) -> Result<(), WalError> {
         let mut buf = vec![0; 1 << 20];
         let end = self.head + self.file.ring - self.head % ALIGN;
@@ -327,7 +332,10 @@ impl Wal {
                 let here = pos + i as u64;
                 let Some(header) = self.parse_header(&buf[i..i + HEADER], here) else { continue };
                 let raw = buf[i..i + HEADER].try_into().expect("a header's bytes");
-                if header.first_txn > self.next_txn && self.read_body(here, &header, raw)?.is_some() {
+                // The header at the head may be that of the last batch, with a damaged number.
+                if header.first_txn > self.next_txn
+                    && (here != self.head || self.read_body(here, &header, raw)?.is_some())
+                {
                     let (expected, later) = (self.next_txn, header.first_txn);
                     return Err(WalError::Damaged { at: self.head % self.file.ring, expected, later });
                 }
@@ -355,10 +363,12 @@ impl Wal {
         self.next_txn
     }
 
-    /// Whether the header of the next batch is there, after a replay that did not find that batch intact.
+    /// Whether the header of the next batch is there, or may be, after a replay that did not find that batch intact.
     pub fn ends_with_torn_batch(&self) -> bool {
-        let is_there =
-            |pos| matches!(self.read_header(pos), Ok(Some((header, _))) if header.first_txn == self.next_txn);
+        let is_there = |pos| match self.read_header(pos) {
+            Ok(found) => found.is_some_and(|(header, _)| header.first_txn == self.next_txn),
+            Err(_) => true,
+        };
         is_there(self.head) || is_there(self.head.next_multiple_of(self.file.ring))
     }
 
@@ -626,6 +636,47 @@ mod tests {
         assert_eq!(batch_crc(*batch.first_chunk().unwrap(), &batch[HEADER..]).to_le_bytes(), batch[40..44]);
         device.write_at(0, &batch).unwrap();
         assert_eq!(replayed(), 0);
+    }
+
+    const SMALL_RING: u64 = 64 << 10;
+
+    /// A log that has gone round at `wraps_at`. Behind its mark, it has a batch that was too long for the rest of the ring,
+    /// and so many tiny ones.
+    fn wrapped(wraps_at: u64, tiny: usize) -> (Arc<SimDevice>, Wal) {
+        let of = |len: u64| Record::new(Meta::Inline(vec![1; len as usize].into()), Vec::new());
+        let device = Arc::new(SimDevice::default());
+        let mut wal = Wal::new(device.clone(), SMALL_RING, 7, Mark { wal_txn: 1, ..Mark::default() });
+        wal.append(&[&of(wraps_at - 100)]).unwrap();
+        let mark = wal.mark_after(1, 0);
+        wal.trim(mark);
+        wal.append(&[&of(SMALL_RING - wraps_at + 100)]).unwrap();
+        (0..tiny).for_each(|_| wal.append(&[&of(10)]).unwrap());
+        (device.clone(), Wal::new(device, SMALL_RING, 7, mark))
+    }
+
+    #[test]
+    fn bad_sectors_at_the_beginning_of_the_ring_hide_no_more_than_the_last_batch() {
+        for (left_kib, bad_pages) in (1..24).flat_map(|left| (1..8).map(move |bad| (left, bad))) {
+            let (device, mut wal) = wrapped(SMALL_RING - (left_kib << 10), 3);
+            (0..bad_pages).for_each(|page| device.make_page_unreadable(page));
+            assert!(wal.replay(|_, _| Ok(())).is_err(), "{left_kib} KiB were left, and {bad_pages} pages are bad");
+        }
+    }
+
+    /// The sector may be readable again when the batch's blocks have other contents.
+    #[test]
+    fn a_last_batch_that_a_bad_sector_hides_counts_as_torn() {
+        let (device, mut wal) = wrapped(SMALL_RING - 3 * BLOCK, 0);
+        device.make_page_unreadable(0);
+        wal.replay(|_, _| unreachable!()).unwrap();
+        assert!(wal.ends_with_torn_batch());
+    }
+
+    #[test]
+    fn a_mark_is_outdated_as_soon_as_the_log_has_overwritten_its_place() {
+        let (device, _) = wrapped(SMALL_RING - BLOCK, 0);
+        let replayed = Wal::new(device, SMALL_RING, 7, Mark { wal_txn: 1, ..Mark::default() }).replay(|_, _| Ok(()));
+        assert_matches!(replayed, Err(WalError::OldMetadata));
     }
 
     #[test]

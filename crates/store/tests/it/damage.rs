@@ -51,6 +51,13 @@ fn a_flipped_bit_in_the_middle_of_the_log_stops_the_open() {
 }
 
 #[test]
+fn it_does_so_even_if_the_only_later_batch_is_torn() {
+    let disk = disk_with(3);
+    [2, 3].into_iter().for_each(|byte| disk.wal.flip_bits(find(&*disk.wal, &[byte; 4096]) + 99, 4));
+    assert_matches!(open(&disk).map(drop), Err(OpenError::Wal(WalError::Damaged { expected: 3, later: 4, .. })));
+}
+
+#[test]
 fn a_damaged_last_batch_is_a_torn_tail() {
     let disk = disk_with(3);
     disk.wal.flip_bits(find(&*disk.wal, &[3; 4096]) + 99, 4);
