@@ -520,7 +520,8 @@ impl BlockDevice for FileDevice {
         match self.direct_for(off, data.len()) {
             // Only on a device does such a write flush what was written before it.
             Some(file) if is_aligned(data) && self.disk == Some(disk::Kind::Block) => {
-                self.guarded(off, data.len(), true, || disk::write_through(file, off, data)).map(|()| true)
+                let is_synced = self.try_direct(off, data.len(), || disk::write_through(file, off, data))?;
+                if is_synced { Ok(true) } else { self.write_at(off, data).map(|()| false) }
             }
             _ => self.write_direct_at(off, data).map(|()| false),
         }

@@ -36,8 +36,9 @@ pub fn len(file: &File) -> io::Result<u64> {
     }
 }
 
-fn kind(path: &Path, file: &File) -> Result<Kind, DeviceError> {
-    match file.metadata().map_err(|e| DeviceError::new(path, e))?.file_type() {
+/// Known before the path is opened, because opening a pipe would wait for its other end.
+fn kind(path: &Path) -> Result<Kind, DeviceError> {
+    match path.metadata().map_err(|e| DeviceError::new(path, e))?.file_type() {
         t if t.is_block_device() => Ok(Kind::Block),
         t if t.is_file() => Ok(Kind::File),
         _ => Err(DeviceError::NoDevice(path.display().to_string())),
@@ -46,13 +47,14 @@ fn kind(path: &Path, file: &File) -> Result<Kind, DeviceError> {
 
 /// Opens a device for reading, whoever else uses it.
 pub fn open_for_reading(path: &Path) -> Result<File, DeviceError> {
-    let file = File::open(path).map_err(|e| DeviceError::new(path, e))?;
-    kind(path, &file).map(|_| file)
+    kind(path)?;
+    File::open(path).map_err(|e| DeviceError::new(path, e))
 }
 
 /// Opens a device for this process alone. The kernel refuses that (O_EXCL) while it is mounted, or part of a RAID or a
 /// logical volume; the lock is for files, and keeps udev from probing the device.
 pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), DeviceError> {
+    let kind = kind(path)?;
     // Linux may refuse only the first write.
     if access != Access::Read && is_read_only(path) {
         return Err(DeviceError::ReadOnly(path.display().to_string()));
@@ -66,7 +68,7 @@ pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), Dev
             Err(TryLockError::Error(e)) => Err(e),
         });
         match locked {
-            Ok(file) => return kind(path, &file).map(|kind| (file, kind)),
+            Ok(file) => return Ok((file, kind)),
             Err(e) if e.kind() == ErrorKind::ResourceBusy && Instant::now() < give_up => std::thread::sleep(DYING_POLL),
             Err(e) if e.kind() == ErrorKind::ResourceBusy => {
                 return Err(DeviceError::InUse(path.display().to_string()));

@@ -6,7 +6,7 @@
 use std::io;
 
 use crate::aligned::{ALIGN, AlignedBuf};
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, read_repeatedly};
 use crate::superblock::{Fields, SIGNATURE, Superblock, SuperblockError};
 
 /// Space for a superblock.
@@ -245,7 +245,7 @@ pub enum Found {
 /// If there is one, but both copies are damaged, or it has an unknown format.
 pub fn read(device: &dyn BlockDevice) -> Result<Found, SuperblockError> {
     // A bad sector damages one copy. Only where there is no other one, it may hide a store.
-    let [first, second] = PLACES.map(|place| read_copy(device, place).unwrap_or_else(|e| Some(Err(e.into()))));
+    let [first, second] = PLACES.map(|place| read_copy_repeatedly(device, place));
     Ok(match (first, second) {
         (None, Some(Err(e @ SuperblockError::Io(_)))) => return Err(e),
         (None, None | Some(Err(_))) => Found::Nothing,
@@ -266,6 +266,15 @@ pub fn read_from_disk(device: &dyn BlockDevice) -> Option<Label> {
 }
 
 type Copy = Option<Result<Label, SuperblockError>>;
+
+fn read_copy_repeatedly(device: &dyn BlockDevice, place: u64) -> Copy {
+    let read = || match read_copy(device, place) {
+        Ok(Some(Ok(label))) => Ok(label),
+        Ok(other) => Err(other.and_then(Result::err)),
+        Err(e) => Err(Some(e.into())),
+    };
+    read_repeatedly(read, || device.drop_cached(place, AREA)).map_or_else(|e| e.map(Err), |label| Some(Ok(label)))
+}
 
 /// `None`: no superblock begins here.
 fn read_copy(device: &dyn BlockDevice, place: u64) -> io::Result<Copy> {

@@ -242,7 +242,15 @@ impl Disks {
         let is_ours = |label: &Label| {
             main.is_none_or(|main| (main.created, main.superblock.uuid) == (label.created, label.superblock.uuid))
         };
-        let label = match label::read(&**device)? {
+        let found = label::read(&**device).map_err(|e| match e {
+            SuperblockError::Damaged(_) => other(Contents::DamagedStore(e.to_string())).into(),
+            // Otherwise the main device would get the blame.
+            SuperblockError::Io(source) if role != Role::Block => {
+                DeviceError::Io { device: name.clone(), source }.into()
+            }
+            e => e,
+        });
+        let label = match found? {
             Found::Label(label)
                 if label.role == role && is_ours(&label) && contents::reused_for(&**device).is_none() =>
             {

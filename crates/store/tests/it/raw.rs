@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use os::{Coll, FasterDevices, MemStore, ObjectRead, Transaction, TxOp};
 use sorted::SortedMap;
-use store::sim::{CrashLoss, SimDisk};
+use store::sim::{CrashLoss, SimDevice, SimDisk};
 use store::{Contents, DevicePaths, Geometry, OpenError, Options, Role, Store, fsck, identify};
 use types::Uuid;
 
@@ -149,7 +149,7 @@ fn mkfs_refuses_what_holds_anything_and_changes_nothing() {
     assert!(refused(on(lab.path("none"))).contains("the disk may be missing"));
     let twice = lab.device("twice", 64 * MIB);
     assert!(refused(DevicePaths { db: Some(twice.clone()), ..on(twice) }).contains("is named twice"));
-    assert!(refused(on(lab.0.clone())).contains("Is a directory"));
+    assert!(refused(on(lab.0.clone())).contains("neither a block device nor a file"));
     assert!(lab.mkfs("osd.2", &on(lab.device("new", 64 * MIB))).unwrap_err().contains("already a store"));
     let folder = Store::mkfs(&lab.path("osd.2"), &Geometry::new(Uuid::default(), 64 * MIB), SortedMap::new());
     assert_matches!(folder, Err(OpenError::Exists));
@@ -240,6 +240,34 @@ fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line()
         refused.contains("osd.1.disk holds the store of osd.1 of cluster f (`block`), not this store's `block.db`"),
         "{refused}"
     );
+}
+
+#[test]
+fn a_superblock_that_was_read_wrongly_once_keeps_no_store_closed() {
+    let disk = Place::Separate.disk();
+    [&disk.block, &disk.wal, &disk.kv].iter().for_each(|device| device.misread_everything());
+    disk.raw_devices().unwrap();
+}
+
+#[test]
+fn a_device_whose_superblocks_are_damaged_or_unreadable_is_named() {
+    let damages: [fn(&SimDevice, u64); 2] =
+        [|device, at| device.flip_bits(at + 60, 1), |device, at| device.make_page_unreadable(at / 4096)];
+    for damage in damages {
+        let disk = Place::Separate.disk();
+        [0, 8 * MIB].into_iter().for_each(|at| damage(&disk.kv, at));
+        let refused = types::error_chain(&disk.raw_devices().map(drop).unwrap_err());
+        assert!(refused.starts_with("block.db "), "{refused}");
+    }
+}
+
+/// Opening one would wait for a writer.
+#[test]
+fn a_pipe_is_no_device() {
+    let lab = Lab::new("pipe");
+    assert!(std::process::Command::new("mkfifo").arg(lab.path("pipe")).status().unwrap().success());
+    assert_matches!(store::contents(&lab.path("pipe")), Err(store::DeviceError::NoDevice(_)));
+    assert_matches!(store::check_not_in_use(&lab.path("pipe")), Err(store::DeviceError::NoDevice(_)));
 }
 
 #[test]
