@@ -18,7 +18,7 @@ use monclient::MonAddr;
 use nettest::Agent;
 use node::{Endpoint, Listening};
 use runtime::{
-    AdminHandle, BindError, CompletionQueue, Endpoints, Identity, Listen, RuntimeConfig, StoreDisk, run_node,
+    AdminHandle, BindError, CompletionQueue, Disk as _, Endpoints, Identity, Listen, RuntimeConfig, StoreDisk, run_node,
 };
 use sorted::SortedMap;
 use store::{OpenError, Share, Superblock, SuperblockError};
@@ -486,10 +486,13 @@ fn open_store(
         store::Store::grow(&path, size).map_err(explain)?;
         options.share = osds_on_same_device(dir, &path);
         options.compression_threads = compression_threads();
-        // Until the OSD has loaded its PGs and sizes the caches. Their logs would fill a larger one, and are never read again.
-        options.kv_cache_bytes = 8 << 20;
     }
-    StoreDisk::open(&path, options).map_err(explain)
+    let mut disk = StoreDisk::open(&path, options).map_err(explain)?;
+    if let Daemon::Osd(_) = owner {
+        // Until the OSD has loaded its PGs and sizes the caches. Their logs would fill larger ones, and are never read again.
+        disk.set_cache_bytes(14 << 20);
+    }
+    Ok(disk)
 }
 
 /// The OSDs of this cluster whose stores share a file system with this one, and therefore its free space.

@@ -37,7 +37,7 @@ use crate::pack::{Packed, PackedWrites};
 use crate::read::read_onode;
 use crate::record::{Piece, SpilledMeta};
 use crate::space::{Counts, slack};
-use crate::state::{Shared, State};
+use crate::state::{ROWS_CHECKED_MIN, Shared, State};
 
 /// Hints that data need not stay in the page cache.
 const NOT_READ_SOON: u32 = op_flag::FADVISE_DONTNEED | op_flag::FADVISE_NOCACHE;
@@ -71,9 +71,21 @@ pub struct Staged {
     pub direct: Vec<Piece>,
     /// All chunks that it looked at.
     chunks: BTreeMap<(u64, u64), (Chunk, bool)>,
+    /// By how much attributes have grown, not counting those that have shrunk.
+    added_attr_bytes: u64,
 }
 
 impl Staged {
+    /// Whether it mostly replaces rows, as the removal of a clone does with a snapset and with the owners of its blocks.
+    pub fn adds_little(&self, task: Task, changes: &Overlay) -> bool {
+        let adds_contents = |op: &TxOp| {
+            matches!(op, TxOp::Create { .. } | TxOp::Touch { .. } | TxOp::Clone { .. } | TxOp::CloneRange { .. })
+                || matches!(op, TxOp::Write { .. } | TxOp::OmapSetHeader { .. })
+        };
+        matches!(task, Task::Apply(txn, ..) if !txn.ops.iter().any(adds_contents))
+            && self.added_attr_bytes + changes.sizes_set_in(Table::Omap).sum::<u64>() < ROWS_CHECKED_MIN
+    }
+
     /// Puts its objects and chunks into the caches.
     pub fn fill_caches(&mut self, shared: &Shared, changes: &mut Changes) {
         changes.slots.move_to(&mut shared.lock_onodes());
@@ -140,6 +152,8 @@ pub struct Stage<'a> {
     is_small_uncached: bool,
     known: &'a KnownCrcs,
     effort: Effort,
+    /// See [`Staged::added_attr_bytes`].
+    added_attr_bytes: u64,
 }
 
 /// Whether a transaction may take space for work that can be left undone.
@@ -156,17 +170,6 @@ pub enum Task<'a> {
     /// Operations, what of their data is compressed, and what is summed already.
     Apply(&'a Transaction, &'a PackedWrites, &'a KnownCrcs, Effort),
     Defragment(&'a Scattered),
-}
-
-impl Task<'_> {
-    /// Whether it may create an object, or give one data or an omap header.
-    pub fn adds_contents(self) -> bool {
-        let Self::Apply(txn, ..) = self else { return true };
-        txn.ops.iter().any(|op| {
-            matches!(op, TxOp::Create { .. } | TxOp::Touch { .. } | TxOp::Clone { .. } | TxOp::CloneRange { .. })
-                || matches!(op, TxOp::Write { .. } | TxOp::OmapSetHeader { .. })
-        })
-    }
 }
 
 impl<'a> Stage<'a> {
@@ -193,6 +196,7 @@ impl<'a> Stage<'a> {
             is_small_uncached: false,
             known: &KnownCrcs::NONE,
             effort: Effort::Least,
+            added_attr_bytes: 0,
         };
         let done = match task {
             Task::Apply(txn, packed, known, effort) => {
@@ -207,8 +211,8 @@ impl<'a> Stage<'a> {
             }
             return Err(e);
         }
-        let Self { colls, logged, direct, chunks, .. } = stage;
-        Ok(Staged { colls, logged, direct, chunks })
+        let Self { colls, logged, direct, chunks, added_attr_bytes, .. } = stage;
+        Ok(Staged { colls, logged, direct, chunks, added_attr_bytes })
     }
 
     fn apply_all(&mut self, ops: &'a [TxOp], packed: &PackedWrites) -> Result<()> {

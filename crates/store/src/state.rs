@@ -28,7 +28,6 @@ use crate::raw::SharedAllocator;
 use crate::recent::{ChunkCache, OnodeCache};
 use crate::record::Piece;
 use crate::space::Space;
-use crate::stage::Task;
 use crate::unpacked::Unpacked;
 use crate::volume::{Share, VolumeSpace};
 
@@ -515,18 +514,22 @@ impl Shared {
     /// Checks that a raw device has space for the checkpoint of the rows that are set, beside those that wait for one. A
     /// checkpoint that does not fit fails in every replay too, and the store could not be opened again.
     ///
-    /// A change that adds no object, data or omap may take the space that is kept back. It replaces rows, as the removal of a
-    /// clone does with a snapset and with the owners of its blocks.
+    /// A change that [adds little](crate::stage::Staged::adds_little) may take the space that is kept back.
     ///
     /// # Errors
     /// Their size, and how much would fit.
-    pub fn check_room_for_rows(&self, state: &State, task: Task, changes: &Overlay) -> Result<(), (u64, u64)> {
+    pub fn check_room_for_rows(
+        &self,
+        state: &State,
+        changes: &Overlay,
+        adds_little: impl FnOnce() -> bool,
+    ) -> Result<(), (u64, u64)> {
         let Layout::Raw(segments) = &self.devices.layout else { return Ok(()) };
         let bytes = if changes.checkpoint_bytes() < ROWS_CHECKED_MIN { 0 } else { changes.bytes_set() };
         if bytes < ROWS_CHECKED_MIN {
             return Ok(());
         }
-        let adds = task.adds_contents() || changes.sizes_set_in(Table::Omap).sum::<u64>() >= ROWS_CHECKED_MIN;
+        let adds = !adds_little();
         // Many changes of one size, such as the logs of PGs, must leave space for smaller ones, and for the next start.
         let margin = if adds { 4 * bytes } else { bytes };
         let kept = state.layers.checkpoint_bytes() + margin.min(reserve(self.size()) / 2);
@@ -589,7 +592,7 @@ const CACHE_MIN: usize = 28 << 20;
 /// The minimum size of the log file, unless the ring is smaller.
 const LOG_MIN: u64 = 4 << 20;
 /// A transaction may always set fewer bytes of rows than this: deletions set some too, and must work on a full disk.
-const ROWS_CHECKED_MIN: u64 = 32 << 10;
+pub const ROWS_CHECKED_MIN: u64 = 32 << 10;
 /// How many of the largest records the log has space for.
 const RECORDS_PER_LOG: u64 = 8;
 

@@ -582,7 +582,7 @@ impl Store {
             false => Meta::Inline(meta),
         };
         shared
-            .check_room_for_rows(state, task, &changes.overlay)
+            .check_room_for_rows(state, &changes.overlay, || staged.adds_little(task, &changes.overlay))
             .map_err(|(bytes, left)| staged.refuse(state, bytes, left))?;
         let record = Record::new(meta, std::mem::take(&mut staged.logged));
         let pieces = record.pieces.iter().chain(&staged.direct);

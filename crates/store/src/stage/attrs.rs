@@ -18,6 +18,11 @@ const BASES_MAX: usize = 4;
 
 impl Stage<'_> {
     pub(super) fn set_attrs(&mut self, onode: &mut Onode, attrs: &SortedMap<ByteStr, Bytes>) {
+        let growth = |(name, value): (&ByteStr, &Bytes)| match onode.attrs.get(name) {
+            Some(old) => value.len().saturating_sub(old.len()),
+            None => name.len() + value.len(),
+        };
+        self.added_attr_bytes += attrs.iter().map(growth).sum::<usize>() as u64;
         onode.patches.retain(|name, patch| {
             let Some(value) = attrs.get(name) else { return true };
             let updated = patch.updated(&onode.attrs[name], value);

@@ -408,11 +408,11 @@ fn a_clone_can_be_removed_after_rows_were_refused() {
         store.submit(0, &Transaction { ops: (1..=10).map(share).collect() }).unwrap();
         store.commit_step().unwrap();
     }
-    let snapset = |rng: &mut Rng| {
+    let snapset = |oid: &GHObject, rng: &mut Rng| {
         let value = (0..50_000).map(|_| rng.next() as u8).collect();
-        TxOp::SetAttrs { coll: COLL, oid: head.clone(), attrs: [("snapset".into(), value)].into() }
+        TxOp::SetAttrs { coll: COLL, oid: oid.clone(), attrs: [("snapset".into(), value)].into() }
     };
-    run(&store, snapset(&mut rng));
+    run(&store, snapset(&head, &mut rng));
     store.close().unwrap();
     let store = open(&disk);
     for n in (1000..).take_while(|_| store.statfs().available > MIB) {
@@ -420,8 +420,9 @@ fn a_clone_can_be_removed_after_rows_were_refused() {
     }
     let fits = |n: &u64| store.submit(0, &log_of(*n, 150, &mut rng)).is_ok() && store.commit_step().is_ok();
     assert!((0..500).take_while(fits).count() < 500);
+    assert!(store.submit(0, &Transaction { ops: vec![snapset(&clone, &mut rng)] }).is_err(), "that one is new");
     run(&store, TxOp::Remove { coll: COLL, oid: clone });
-    run(&store, snapset(&mut rng));
+    run(&store, snapset(&head, &mut rng));
     let disk = disk.crash(CrashLoss::All, &mut |_| 0);
     write_for_osd(&open(&disk), 200_000).unwrap();
     check(&disk);
