@@ -16,8 +16,8 @@ const OBJECTS_MAX: usize = 4096;
 /// See the file's documentation. One for each session.
 #[derive(Debug, Default)]
 pub(crate) struct PassedOps {
-    /// The `tid` of the last operation, by [`key`].
-    last: HashMap<u64, u64>,
+    /// The `tid` and the attempt of the last operation, by [`key`].
+    last: HashMap<u64, (u64, i32)>,
     tid_max: u64,
     /// Objects were forgotten, so any may have operations until one after this `tid` is answered. The node has handled all
     /// earlier ones by then.
@@ -34,13 +34,13 @@ impl PassedOps {
             (self.last, self.forgotten_up_to) = (HashMap::default(), Some(self.tid_max));
         }
         self.tid_max = self.tid_max.max(tid);
-        self.last.insert(key_of(op), tid);
+        self.last.insert(key_of(op), (tid, op.retry_attempt));
     }
 
     pub fn replied(&mut self, tid: u64, reply: &MOSDOpReply) {
         self.forgotten_up_to.take_if(|forgotten| tid > *forgotten);
         let key = key(reply.pgid.pool, reply.oid.as_bytes());
-        if self.last.get(&key) == Some(&tid) {
+        if self.last.get(&key) == Some(&(tid, reply.retry_attempt)) {
             self.last.remove(&key);
         }
     }
@@ -77,6 +77,16 @@ mod tests {
         passed.replied(1, &reply("a"));
         assert!(passed.may_be_before(&op("a")) && !passed.may_be_before(&op("b")));
         passed.replied(2, &reply("a"));
+        assert!(!passed.may_be_before(&op("a")));
+    }
+
+    #[test]
+    fn the_answer_to_an_earlier_attempt_does_not_count() {
+        let (mut passed, again) = (PassedOps::default(), MOSDOp { retry_attempt: 1, ..op("a") });
+        passed.add(1, &again);
+        passed.replied(1, &reply("a"));
+        assert!(passed.may_be_before(&op("a")));
+        passed.replied(1, &MOSDOpReply::to(&again, 0, 1, 0));
         assert!(!passed.may_be_before(&op("a")));
     }
 
