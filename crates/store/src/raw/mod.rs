@@ -335,11 +335,11 @@ pub fn claim_probed_blocks(free: &mut Allocator) {
     free.set_reserved(|reserved| reserved + claimed);
 }
 
-/// Whether the store in a folder is on a raw device.
+/// Whether the store in a folder is on a raw device. One in files may have a link to its `block`, too.
 pub fn is_linked(dir: &Path) -> bool {
     use std::os::unix::fs::FileTypeExt;
     let link = fs::symlink_metadata(dir.join(Role::Block.link())).map(|meta| meta.file_type());
-    link.is_ok_and(|kind| kind.is_symlink() || kind.is_block_device())
+    link.is_ok_and(|kind| kind.is_symlink() || kind.is_block_device()) && !dir.join("superblock").exists()
 }
 
 /// The devices that are linked in a folder.

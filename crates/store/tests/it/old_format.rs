@@ -32,12 +32,20 @@ impl Drop for Dir {
 #[test]
 fn an_older_store_opens_whole_and_has_format_6_from_then_on() {
     // The first program that wrote format 4 encoded metadata differently.
-    ["2", "3", "4-first", "4", "5", "6"].into_iter().for_each(opens_whole);
+    ["2", "3", "4-first", "4", "5", "6"].into_iter().for_each(|old| opens_whole(old, "block"));
 }
 
-fn opens_whole(old: &str) {
-    let dir = Dir(std::env::temp_dir().join(format!("spirula-format-{old}-{}", std::process::id())));
+#[test]
+fn a_block_file_that_was_moved_and_linked_is_no_raw_device() {
+    opens_whole("2", "elsewhere");
+}
+
+fn opens_whole(old: &str, block: &str) {
+    let dir = Dir(std::env::temp_dir().join(format!("spirula-format-{old}-{block}-{}", std::process::id())));
     fs::create_dir_all(&dir.0).unwrap();
+    if block != "block" {
+        std::os::unix::fs::symlink(block, dir.0.join("block")).unwrap();
+    }
     ["block", "kv", "wal"].iter().for_each(|name| fs::write(dir.0.join(name), unpacked(old, name)).unwrap());
     fs::write(dir.0.join("superblock"), packed(old, "superblock")).unwrap();
     let format = || fs::read_to_string(dir.0.join("superblock")).unwrap().lines().next().unwrap().to_owned();
