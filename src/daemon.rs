@@ -487,12 +487,12 @@ fn open_store(
         options.share = osds_on_same_device(dir, &path);
         options.compression_threads = compression_threads();
     }
-    let mut disk = StoreDisk::open(&path, options).map_err(explain)?;
+    let (mut disk, completions) = StoreDisk::open(&path, options).map_err(explain)?;
     if let Daemon::Osd(_) = owner {
         // Until the OSD has loaded its PGs and sizes the caches. Their logs would fill larger ones, and are never read again.
         disk.set_cache_bytes(14 << 20);
     }
-    Ok(disk)
+    Ok((disk, completions))
 }
 
 /// The OSDs of this cluster whose stores share a file system with this one, and therefore its free space.

@@ -204,6 +204,11 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
         OpenError::Device(e @ DeviceError::ReadOnly(device)) => {
             format!("{at}: {e}; if nobody has set that on purpose, check `dmesg`, and run `blockdev --setrw {device}`")
         }
+        OpenError::Superblock(SuperblockError::Device(DeviceError::Io { device, source }))
+            if source.raw_os_error() == Some(libc::EIO) =>
+        {
+            format!("{device} {UNREADABLE}: {source}{}", replace_disk(dir, daemon))
+        }
         // These are no signs of lost data.
         OpenError::Device(e @ (DeviceError::UnknownLink(_) | DeviceError::NamedTwice(_))) => format!("{at}: {e}"),
         OpenError::Superblock(SuperblockError::Device(_)) | OpenError::Device(_) => {
@@ -337,6 +342,15 @@ mod tests {
         assert!(blames_disk(std::io::Error::other(eio.clone()).into()));
         assert!(blames_disk(KvError::Db(eio.clone()).into()) && blames_disk(OpenError::Recovery(eio)));
         assert!(!blames_disk(OpenError::BlocksBeyondEnd));
+    }
+
+    #[test]
+    fn a_faster_device_that_cannot_be_read_is_named_as_failed() {
+        let dir = ClusterDir::new(Path::new("cluster")).unwrap();
+        let error =
+            DeviceError::Io { device: "/dev/fast".into(), source: std::io::Error::from_raw_os_error(libc::EIO) };
+        let said = why_not_open(&SuperblockError::from(error).into(), &dir, &Daemon::Osd(3));
+        assert!(said.starts_with("/dev/fast ") && is_disk_failure(&said), "{said}");
     }
 
     #[test]

@@ -102,6 +102,12 @@ pub fn fsck_to(dir: &Path, depth: Depth) -> Vec<Finding> {
 /// Whether the error is about a device or file that no repair may touch.
 pub(crate) fn is_wrong_device(e: &OpenError) -> bool {
     match e {
+        // Its superblock cannot be read.
+        OpenError::Superblock(SuperblockError::Device(DeviceError::Io { source, .. }))
+            if source.raw_os_error() == Some(libc::EIO) =>
+        {
+            false
+        }
         OpenError::Device(e) | OpenError::Superblock(SuperblockError::Device(e)) => !matches!(
             e,
             DeviceError::OtherContents { contents: Contents::OverwrittenStore(_) | Contents::DamagedStore(_), .. }

@@ -332,10 +332,9 @@ impl Wal {
                 let here = pos + i as u64;
                 let Some(header) = self.parse_header(&buf[i..i + HEADER], here) else { continue };
                 let raw = buf[i..i + HEADER].try_into().expect("a header's bytes");
-                // The header at the head may be that of the last batch, with a damaged number.
-                if header.first_txn > self.next_txn
-                    && (here != self.head || self.read_body(here, &header, raw)?.is_some())
-                {
+                // Otherwise it may be the last batch, or an earlier one, with a damaged number.
+                let is_later = here > self.head && here != self.head.next_multiple_of(self.file.ring);
+                if header.first_txn > self.next_txn && (is_later || self.read_body(here, &header, raw)?.is_some()) {
                     let (expected, later) = (self.next_txn, header.first_txn);
                     return Err(WalError::Damaged { at: self.head % self.file.ring, expected, later });
                 }

@@ -244,8 +244,11 @@ pub enum Found {
 /// # Errors
 /// If there is one, but both copies are damaged, or it has an unknown format.
 pub fn read(device: &dyn BlockDevice) -> Result<Found, SuperblockError> {
+    choose(PLACES.map(|place| read_copy_repeatedly(device, place)))
+}
+
+fn choose([first, second]: [Copy; 2]) -> Result<Found, SuperblockError> {
     // A bad sector damages one copy. Only where there is no other one, it may hide a store.
-    let [first, second] = PLACES.map(|place| read_copy_repeatedly(device, place));
     Ok(match (first, second) {
         (None, Some(Err(e @ SuperblockError::Io(_)))) => return Err(e),
         (None, None | Some(Err(_))) => Found::Nothing,
@@ -256,10 +259,11 @@ pub fn read(device: &dyn BlockDevice) -> Result<Found, SuperblockError> {
     })
 }
 
-/// The superblock that is on the disk now, whatever the page cache has, if there is one.
+/// The superblock that is on the disk now, whatever the page cache has, if there is one. Each copy is read only once, because
+/// every checkpoint does this, and a bad sector can take seconds.
 pub fn read_from_disk(device: &dyn BlockDevice) -> Option<Label> {
     PLACES.into_iter().for_each(|place| device.drop_cached(place, AREA));
-    match read(device).ok()? {
+    match choose(PLACES.map(|place| read_copy(device, place).unwrap_or_else(|e| Some(Err(e.into()))))).ok()? {
         Found::Label(label) | Found::Overwritten(label) => Some(*label),
         Found::Nothing => None,
     }

@@ -58,6 +58,25 @@ fn it_does_so_even_if_the_only_later_batch_is_torn() {
 }
 
 #[test]
+fn a_damaged_number_in_the_last_header_is_no_later_batch() {
+    for is_checkpointed in [false, true] {
+        let disk = disk_with(0);
+        let store = open(&disk).unwrap();
+        store.submit(0, &write(0, 10)).unwrap();
+        store.commit_step().unwrap();
+        is_checkpointed.then(|| store.close().unwrap());
+        let disk = disk.crash(CrashLoss::None, &mut |_| 0);
+        let header = find(&*disk.wal, &[1; 10]) / 64 * 64;
+        let is_header = |at: &u64| {
+            let mut magic = [0; 8];
+            disk.wal.read_at(*at, &mut magic).is_ok() && magic == *b"SPIRWAL1"
+        };
+        disk.wal.flip_bits((0..=header).rev().step_by(64).find(is_header).unwrap() + 30, 1);
+        assert_eq!(open(&disk).unwrap().stat(COLL, &object(0)).unwrap().is_some(), is_checkpointed);
+    }
+}
+
+#[test]
 fn a_damaged_last_batch_is_a_torn_tail() {
     let disk = disk_with(3);
     disk.wal.flip_bits(find(&*disk.wal, &[3; 4096]) + 99, 4);
