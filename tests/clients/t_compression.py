@@ -78,6 +78,14 @@ def our_rbd_heeds_the_compression_hint_of_the_pool(t):
     t.clients.run('rbd', 'config', 'pool', 'set', pool, 'rbd_compression_hint', 'compressible')
     t.clients.run(t.binary, 'rbd', '-p', pool, 'import', '-', 'image', data=data)
     wait_for(t, pool, lambda used, under: under >= 3 * len(data) > used)
+    t.clients.run('rbd', '-p', pool, 'snap', 'create', 'image@base')
+    t.clients.run('rbd', '-p', pool, 'snap', 'protect', 'image@base')
+    for clone in ('plain', 'with_snapshot'):
+        t.clients.run('rbd', 'clone', f'{pool}/image@base', f'{pool}/{clone}')
+    t.clients.run('rbd', '-p', pool, 'snap', 'create', 'with_snapshot@first')
+    for clone in ('plain', 'with_snapshot'):
+        t.clients.run(t.binary, 'rbd', '-p', pool, 'flatten', clone)
+    wait_for(t, pool, lambda _, under: under >= 9 * len(data))
 
 
 @test

@@ -289,12 +289,16 @@ impl Image {
             return Ok(());
         }
         let snapc = &state.header.snapc;
+        // It would create the object, so it comes after `copyup`, which leaves an existing one alone.
+        let (size, flags) = (layout.object_size(), self.alloc_flags()?);
+        let hinted = |op: ObjectOp| op.set_alloc_hint(size, size, flags);
         let mut op = self.writes_to(state, no, snapc.clone());
         if is_zero {
             self.set_object_state(state, no, state::EXISTS, None)?;
+            op = hinted(op);
         } else if snapc.snaps.is_empty() {
             self.set_object_state(state, no, state::EXISTS, None)?;
-            op = op.call("rbd", "copyup", &data, true);
+            op = hinted(op.call("rbd", "copyup", &data, true));
         } else {
             self.set_state_in_snaps(state, no)?;
             // Without another change, the object is the same as in the newest snapshot.
@@ -302,9 +306,9 @@ impl Image {
             self.set_object_state(state, no, if is_clean { state::EXISTS_CLEAN } else { state::EXISTS }, None)?;
             // With an empty snapshot context the data is older than all snapshots, so all of them contain it.
             let first = self.writes_to(state, no, SnapContext::default());
-            self.data.run(first.call("rbd", "copyup", &data, true))?;
+            self.data.run(hinted(first.call("rbd", "copyup", &data, true)))?;
         }
-        let op = change.add_to(op, layout.object_size(), true);
+        let op = change.add_to(op, size, true);
         if op.ops.is_empty() { Ok(()) } else { self.data.run(op).map(drop) }
     }
 
