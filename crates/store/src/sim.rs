@@ -406,6 +406,9 @@ impl BlockDevice for SimDevice {
             faults.ops
         };
         let mut inner = locked(&self.inner);
+        if pieces(off, data.len()).any(|(page, .., n)| n < PAGE && inner.unreadable.contains(&page)) {
+            return Err(io::Error::other("simulated unreadable sector, of which only a part is written"));
+        }
         inner.cache(off, data.len());
         let Inner { now, unsynced, unreadable, misread, unwritten, shared, .. } = &mut *inner;
         if let Some(space) = &self.space {

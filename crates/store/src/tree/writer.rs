@@ -13,7 +13,7 @@ use super::run_builder::RunBuilder;
 use super::segment::{SEGMENT_BYTES, Segment};
 use super::storage::Storage;
 use super::version::{Older, Phase, Run, Slice, Version};
-use super::{SLOT, encode_header, unwritable};
+use super::{PAGE, SLOT, encode_header, unwritable};
 use crate::bitmap::Bitmap;
 use crate::crc::crc32c;
 use crate::kv::{KvError, Mark, Table};
@@ -124,8 +124,14 @@ impl Writer {
 
     fn write_to(&mut self, blob: Blob, bytes: &[u8]) -> Result<Blob, KvError> {
         self.cells.claim(blob);
-        for (at, part) in (u64::from(blob.cell) * CELL..).step_by(UNSYNCED_MAX).zip(bytes.chunks(UNSYNCED_MAX)) {
+        // For a part of a page, the kernel would read the rest, which is slow, and fails on a bad sector.
+        let (pages, rest) = bytes.split_at(bytes.len() / PAGE * PAGE);
+        let mut last = rest.to_vec();
+        last.resize(rest.len().next_multiple_of(PAGE), 0);
+        let mut at = u64::from(blob.cell) * CELL;
+        for part in pages.chunks(UNSYNCED_MAX).chain(last.chunks(PAGE)) {
             let written = self.storage.device().write_at(at, part).map_err(unwritable);
+            at += part.len() as u64;
             self.is_refused = matches!(written, Err(KvError::Full(_))) && self.is_out_of_reach(blob);
             written?;
             self.unsynced += part.len();

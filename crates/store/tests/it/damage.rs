@@ -153,6 +153,25 @@ fn a_bad_sector_in_the_log_behind_its_last_batch_keeps_no_store_closed() {
 }
 
 #[test]
+fn bad_sectors_where_the_next_checkpoint_goes_keep_no_store_closed() {
+    let disk = disk_with(3);
+    for n in 3..6 {
+        let store = open(&disk).unwrap();
+        store.submit(0, &write(n, 4096)).unwrap();
+        store.commit_step().unwrap();
+    }
+    let mut harmless = 0;
+    for page in disk.kv.used_pages() {
+        let hurt = disk.crash(CrashLoss::None, &mut |_| 0);
+        hurt.kv.make_page_unreadable(page);
+        let found = fsck_devices(&hurt.devices(), &superblock());
+        assert!(found.iter().all(|f| !f.0.contains("cannot be written")), "page {page}: {found:?}");
+        harmless += usize::from(found.is_empty() && open(&hurt).is_ok());
+    }
+    assert!(harmless > 0);
+}
+
+#[test]
 fn a_flipped_bit_in_data_is_an_error_that_names_disk_object_and_offset() {
     let disk = disk_with(1);
     open(&disk).unwrap().close().unwrap();
