@@ -17,7 +17,7 @@ use crate::extent::Extent;
 use crate::gather;
 use crate::key;
 use crate::kv::{self, KvError, Table};
-use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, parse_chunk_key};
+use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode, chunk_key, parse_chunk_key};
 use crate::overlay::Layers;
 use crate::owners::{GROUP, Owners, parse_group_key, place};
 use crate::patch::base_key;
@@ -26,7 +26,7 @@ use crate::read::{WRONG_CRC, contiguous_runs, decode_row, verify};
 use crate::recover::{claim_blocks, open_existing, recover};
 use crate::redb_base::without_panic;
 use crate::scratch;
-use crate::space::Space;
+use crate::space::{Counts, Space};
 use crate::state::Options;
 use crate::store::OpenError;
 use crate::superblock::{self, Superblock, SuperblockError};
@@ -49,6 +49,8 @@ pub enum Remedy {
     CountOwners,
     /// The file `block` is shorter than it should be.
     ExtendBlock,
+    /// The file `block` has data beyond the size in the superblock.
+    RaiseSize,
     /// A raw device is too full for the replay of the log.
     Enlarge,
     /// Other copies of the PG have the data, and can repair it.
@@ -124,6 +126,15 @@ pub(crate) fn fsck_files(devices: &Devices, superblock: &Superblock, depth: Dept
         let line = format!("`block` has {len} bytes instead of {size}: its end is lost");
         found.push(Finding(line, Remedy::ExtendBlock));
     }
+    // By itself, a longer file is what a crash leaves of growing.
+    if len > size && !devices.layout.is_raw() && !found.is_empty() {
+        let mut if_larger = check_devices(devices, &Superblock { size: len, ..superblock.clone() }, depth);
+        if if_larger.len() < found.len() {
+            let line = format!("`superblock` is older than `block`: it says {size} bytes instead of {len}");
+            if_larger.push(Finding(line, Remedy::RaiseSize));
+            return if_larger;
+        }
+    }
     found
 }
 
@@ -172,6 +183,10 @@ type Bad = (Range<u64>, String);
 /// Whether two blocks are damaged in the same way. Messages about checksums differ in their numbers.
 fn is_alike(a: &str, b: &str) -> bool {
     a == b || [a, b].iter().all(|why| why.contains(WRONG_CRC))
+}
+
+fn remedy_for_object(owner: &str) -> Remedy {
+    if owner.starts_with("meta ") { Remedy::OwnObject } else { Remedy::OtherCopy }
 }
 
 /// The numbers of all objects' rows.
@@ -238,12 +253,39 @@ impl Check<'_> {
         }
         recover(&self.devices, &*base, superblock)?;
         let layers = Layers::over(base.into());
-        self.rows(&layers)?;
-        self.usage(&layers, superblock.size)
+        let colls = self.collections(&layers)?;
+        self.rows(&layers, &colls)?;
+        self.usage(&layers, superblock.size)?;
+        // Counting again would remove the only sign of these.
+        if self.found.iter().any(|f| f.1 == Remedy::CountOwners) {
+            self.lost_chunks(&layers, &colls)?;
+        }
+        Ok(())
     }
 
-    fn rows(&mut self, layers: &Layers) -> Result<(), OpenError> {
-        let colls = self.collections(layers)?;
+    /// Reports the objects whose chunks have other blocks than they have counted. This reads shared chunks for each owner.
+    fn lost_chunks(&mut self, layers: &Layers, colls: &SortedMap<Coll, u32>) -> Result<(), KvError> {
+        layers.scan_all::<KvError>(Table::Object, &mut |key, row| {
+            let onode: Onode = decode_row(Table::Object, row.clone())?;
+            let Some(held) = onode.held.filter(|_| onode.chunked) else { return Ok(()) };
+            let mut counted = Counts::default();
+            for number in 0..onode.size.div_ceil(CHUNK_BLOCKS * BLOCK) {
+                if let Some(row) = layers.get(Table::Chunk, &chunk_key(onode.chunk_id(number), number))? {
+                    counted += Counts::chunk(&decode_row(Table::Chunk, row)?);
+                }
+            }
+            if counted != held {
+                let owner = Self::owner(colls, key).unwrap_or_else(|(name, _)| name);
+                self.report(
+                    format!("{owner}: the list of its blocks is incomplete or wrong"),
+                    remedy_for_object(&owner),
+                );
+            }
+            Ok(())
+        })
+    }
+
+    fn rows(&mut self, layers: &Layers, colls: &SortedMap<Coll, u32>) -> Result<(), OpenError> {
         layers.scan_all::<KvError>(Table::Shared, &mut |key, row| {
             match parse_group_key(key) {
                 Some(group) => drop(self.used.recorded.insert(group, decode_row(Table::Shared, row.clone())?)),
@@ -254,7 +296,7 @@ impl Check<'_> {
         let mut known = Numbers::default();
         layers.scan_all::<KvError>(Table::Object, &mut |key, row| {
             // Even without a collection it has its blocks and rows, which would seem to belong to nothing.
-            let owner = Self::owner(&colls, key).unwrap_or_else(|(name, why)| {
+            let owner = Self::owner(colls, key).unwrap_or_else(|(name, why)| {
                 self.report_lost(format!("{name}: {why}"));
                 name
             });
@@ -266,7 +308,9 @@ impl Check<'_> {
                 self.report_lost(format!("{owner}: has the same row of an attribute as another object"));
             }
             if onode.chunked {
-                known.chunks.insert(onode.id);
+                if !known.chunks.insert(onode.id) {
+                    self.report_lost(format!("{owner}: has the same number as another object"));
+                }
                 for (chunks, id) in onode.borrowed.runs() {
                     known.borrowed.entry(id).or_default().change(chunks, |_| 1);
                 }
@@ -279,7 +323,7 @@ impl Check<'_> {
             self.report_bad(&owner, &bad.iter().collect::<Vec<_>>());
             Ok(())
         })?;
-        self.chunks(layers, &colls, &known)?;
+        self.chunks(layers, colls, &known)?;
         self.owners();
         known.chunk_owners.compare(layers, &mut |id, _| {
             let line = format!("more or fewer objects share chunks of number {id} than is recorded");
@@ -415,7 +459,7 @@ impl Check<'_> {
 
     /// Reports adjacent blocks that are damaged in the same way in one line: on a dying disk that can be all of them.
     fn report_bad(&mut self, owner: &str, bad: &[&Bad]) {
-        let remedy = if owner.starts_with("meta ") { Remedy::OwnObject } else { Remedy::OtherCopy };
+        let remedy = remedy_for_object(owner);
         for run in bad.chunk_by(|a, b| a.0.end == b.0.start && is_alike(&a.1, &b.1)) {
             let (at, end, why) = (run[0].0.start, run[run.len() - 1].0.end, &run[0].1);
             let to = if end - at == BLOCK { String::new() } else { format!(" to {end}") };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use os::Coll;
@@ -35,6 +35,11 @@ const ENOUGH_FOR_REPLAY: u64 = 2 << 30;
 pub fn open_existing(dir: &Path, superblock: &Superblock, access: Access) -> Result<Devices, OpenError> {
     if raw::is_linked(dir) {
         return raw::open(dir, access);
+    }
+    // Its file system may not be mounted.
+    let is_dangling = |path: &PathBuf| path.is_symlink() && matches!(path.try_exists(), Ok(false));
+    if let Some(link) = ["block", "wal", "kv"].map(|name| dir.join(name)).into_iter().find(is_dangling) {
+        return Err(raw::DeviceError::Missing(dir.join(link.read_link()?).display().to_string()).into());
     }
     let devices = Devices::open_files(dir, access)?;
     if devices.kv.is_empty() {

@@ -74,7 +74,7 @@ fn repair_files(
         )
     });
     // A store that does not open stays as it is: nothing may overwrite what can perhaps still be read.
-    let opens = !cannot.iter().any(|f| matches!(f.1, Remedy::None | Remedy::Enlarge));
+    let opens = !cannot.iter().any(|f| matches!(f.1, Remedy::None | Remedy::Enlarge | Remedy::RaiseSize));
     let mut done = Repaired::default();
     let is_raw = devices.layout.is_raw();
     done.unrepaired.extend(cannot.iter().map(|f| (f.to_string(), advice(f.1, superblock, disk, is_raw))));
@@ -194,6 +194,10 @@ fn advice(remedy: Remedy, superblock: &Superblock, disk: &str, is_raw: bool) -> 
                 "start the OSD, which may not need this any more; if it does, {}",
                 advice(Remedy::None, superblock, disk, is_raw)
             )
+        }
+        Remedy::RaiseSize => {
+            "no data is lost: set `bluestore_block_size` in `ceph.conf` to the larger size, and start the OSD"
+                .to_owned()
         }
         Remedy::Enlarge => format!(
             "no data is lost: enlarge the device and run `spirula store grow --dir {disk}`; if that is impossible, `spirula \
@@ -391,6 +395,24 @@ mod tests {
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(found.len(), 0), (0, 0)]);
         assert_eq!(self::rows(&disk, Table::Chunk), rows);
         assert!(open(&disk).unwrap().read(coll, &object("b"), 0, 2 * INLINE_SIZE).unwrap().unwrap() == data);
+    }
+
+    /// It would read as zeros.
+    #[test]
+    fn an_object_that_has_lost_a_chunk_is_named() {
+        let (disk, coll) = (disk_with_owners(Some), Coll::Meta);
+        let data = Bytes::from(vec![7; 2 * INLINE_SIZE as usize]);
+        let store = open(&disk).unwrap();
+        store
+            .submit(0, &Transaction { ops: vec![TxOp::Write { coll, oid: object("large"), off: 0, data, fadvise: 0 }] })
+            .unwrap();
+        store.close().unwrap();
+        let (base, mut wrong) = (kv::open(disk.devices().kv, 1 << 20).unwrap(), Overlay::default());
+        wrong.set(Table::Chunk, &rows(&disk, Table::Chunk)[1].0, None);
+        base.apply(&wrong, base.mark().unwrap()).unwrap();
+        drop(base);
+        let done = repair_files(&disk.devices(), &superblock(), "sim", Depth::All, false).unwrap();
+        assert!(done.unrepaired.len() == 1 && done.unrepaired[0].0.contains("large"), "{done:?}");
     }
 
     /// Stores a map in which the objects' blocks are free, and next in line for metadata.

@@ -118,6 +118,20 @@ fn growing_with_an_old_superblock_cuts_nothing_off() {
     };
     run(&dir, &(0..48).map(|n| write_at(n << 20)).collect::<Vec<_>>()).close().unwrap();
     std::fs::write(dir.0.join("superblock"), old).unwrap();
+    let done = store::repair(&dir.0, store::Depth::All, false).unwrap();
+    assert!(done.repaired.is_empty() && done.unrepaired.len() == 1, "{done:?}");
+    assert!(done.unrepaired[0].1.contains("bluestore_block_size"), "{done:?}");
     let size = Store::grow(&dir.0, 40 << 20).unwrap();
     assert_eq!((fsck(&dir.0), size), (vec![], 64 << 20));
+}
+
+#[test]
+fn a_link_to_a_file_that_is_not_mounted_is_no_reason_to_give_up_the_store() {
+    for name in ["block", "kv", "wal"] {
+        let dir = new("unmounted", 1);
+        std::fs::remove_file(dir.0.join(name)).unwrap();
+        std::os::unix::fs::symlink("mounted/later", dir.0.join(name)).unwrap();
+        let found = fsck(&dir.0);
+        assert!(found.len() == 1 && found[0].1 == store::Remedy::CorrectDevices, "{found:?}");
+    }
 }
