@@ -363,6 +363,7 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
     c.start_all();
     let before = c.acked();
     let healed = c.world.now();
+    let pause = c.osds.iter().chain(&c.mons).map(|host| c.world.pause_left(*host)).max().unwrap_or_default();
     // An OSD that was to stop while it did not reach the monitors ends 5 s later.
     c.run(6);
     c.start_all();
@@ -380,10 +381,8 @@ fn play(c: &mut Cluster, rng: &mut Rng, shape: Shape, extras: Extras) {
         c.run(1);
     }
     // An OSD that was told to stop during a pause ends only after it, and new clients need a monitor that runs.
-    let pauses = c.osds.iter().chain(&c.mons).map(|host| c.world.pause_left(*host));
-    if let Some(left) = pauses.max().filter(|left| !left.is_zero()) {
-        c.world.run_for(left);
-        c.run(6);
+    if !pause.is_zero() {
+        c.world.run_for((healed + pause + Duration::from_secs(6)).saturating_sub(c.world.now()));
         c.start_all();
     }
     if let Some(work) = &snapshots {
