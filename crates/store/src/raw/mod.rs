@@ -339,7 +339,8 @@ pub fn claim_probed_blocks(free: &mut Allocator) {
 pub fn is_linked(dir: &Path) -> bool {
     use std::os::unix::fs::FileTypeExt;
     let link = fs::symlink_metadata(dir.join(Role::Block.link())).map(|meta| meta.file_type());
-    link.is_ok_and(|kind| kind.is_symlink() || kind.is_block_device()) && !dir.join("superblock").exists()
+    let is_in_files = || ["superblock", "kv"].iter().all(|name| dir.join(name).symlink_metadata().is_ok());
+    link.is_ok_and(|kind| kind.is_symlink() || kind.is_block_device()) && !is_in_files()
 }
 
 /// The devices that are linked in a folder.

@@ -261,6 +261,15 @@ fn a_device_whose_superblocks_are_damaged_or_unreadable_is_named() {
     }
 }
 
+/// Otherwise its OSD would begin an empty store in files.
+#[test]
+fn a_saved_superblock_in_its_folder_does_not_hide_a_raw_device() {
+    let lab = Lab::new("saved");
+    let dir = lab.store("osd.1");
+    fs::write(dir.join("superblock"), "").unwrap();
+    assert!(store::is_linked(&dir));
+}
+
 /// Opening one would wait for a writer.
 #[test]
 fn a_pipe_is_no_device() {
