@@ -332,9 +332,7 @@ impl Wal {
                 let here = pos + i as u64;
                 let Some(header) = self.parse_header(&buf[i..i + HEADER], here) else { continue };
                 let raw = buf[i..i + HEADER].try_into().expect("a header's bytes");
-                // Otherwise it may be the last batch, or an earlier one, with a damaged number.
-                let is_later = here > self.head && here != self.head.next_multiple_of(self.file.ring);
-                if header.first_txn > self.next_txn && (is_later || self.read_body(here, &header, raw)?.is_some()) {
+                if header.first_txn > self.next_txn && self.is_later(here, &header, raw)? {
                     let (expected, later) = (self.next_txn, header.first_txn);
                     return Err(WalError::Damaged { at: self.head % self.file.ring, expected, later });
                 }
@@ -342,6 +340,19 @@ impl Wal {
             pos += n;
         }
         Ok(())
+    }
+
+    /// Whether a batch whose number is too high was logged after the one that is expected next. It could also be that one, or
+    /// an earlier one, with a damaged number.
+    fn is_later(&self, pos: u64, header: &Header, mut raw: [u8; HEADER]) -> Result<bool, WalError> {
+        if pos <= self.head {
+            return Ok(self.read_body(pos, header, raw)?.is_some());
+        }
+        if pos != self.head.next_multiple_of(self.file.ring) {
+            return Ok(true);
+        }
+        raw[24..32].copy_from_slice(&self.next_txn.to_le_bytes());
+        Ok(self.read_body(pos, header, raw)?.is_none())
     }
 
     /// Reads a part of the file; blocks that cannot be read count as zeros. What is behind the last batch is outdated, so a
@@ -669,6 +680,34 @@ mod tests {
         device.make_page_unreadable(0);
         wal.replay(|_, _| unreachable!()).unwrap();
         assert!(wal.ends_with_torn_batch());
+    }
+
+    /// Two batches, of which the second one went to the beginning of the ring.
+    fn one_on_each_side() -> (Arc<SimDevice>, Wal) {
+        let of = |len: u64| Record::new(Meta::Inline(vec![1; len as usize].into()), Vec::new());
+        let device = Arc::new(SimDevice::default());
+        let mut wal = Wal::new(device.clone(), SMALL_RING, 7, Mark { wal_txn: 1, ..Mark::default() });
+        wal.append(&[&of(SMALL_RING - 2 * BLOCK)]).unwrap();
+        let mark = wal.mark_after(1, 0);
+        wal.trim(mark);
+        [BLOCK, 2 * BLOCK].into_iter().for_each(|len| wal.append(&[&of(len)]).unwrap());
+        (device.clone(), Wal::new(device, SMALL_RING, 7, mark))
+    }
+
+    #[test]
+    fn a_torn_batch_at_the_beginning_of_the_ring_proves_damage_before_it() {
+        let (device, mut wal) = one_on_each_side();
+        device.flip_bits(SMALL_RING - BLOCK - 100, 1);
+        device.write_at(BLOCK, &[0; BLOCK as usize]).unwrap();
+        assert_matches!(wal.replay(|_, _| Ok(())), Err(WalError::Damaged { expected: 2, later: 3, .. }));
+    }
+
+    #[test]
+    fn a_last_batch_at_the_beginning_of_the_ring_whose_number_is_damaged_counts_as_torn() {
+        let (device, mut wal) = one_on_each_side();
+        device.flip_bits(24, 0x40);
+        wal.replay(|_, _| Ok(())).unwrap();
+        assert_eq!(wal.next_txn(), 3);
     }
 
     #[test]
