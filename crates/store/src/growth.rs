@@ -56,3 +56,24 @@ impl Growth {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::device::others;
+    use crate::{Geometry, Options, Store, fsck};
+
+    #[test]
+    fn a_store_on_a_full_file_system_keeps_its_size_until_there_is_space() {
+        let dir = std::env::temp_dir().join(format!("spirula-growth-{}", std::process::id()));
+        let geometry = Geometry { uuid: Default::default(), size: 32 << 20, wal_ring: 2 << 20 };
+        Store::mkfs(&dir, &geometry, Default::default()).unwrap();
+        others::fill_after(0);
+        let size = Store::grow(&dir, 64 << 20);
+        others::fill_after(u64::MAX);
+        assert_eq!(size.unwrap(), 32 << 20);
+        Store::open_unthreaded(&dir, Options::default()).unwrap().close().unwrap();
+        assert_eq!(fsck(&dir), []);
+        assert_eq!(Store::grow(&dir, 64 << 20).unwrap(), 64 << 20);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+}

@@ -1,6 +1,7 @@
 //! The public interface of a store.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -149,7 +150,7 @@ pub struct Store {
 /// leaves it empty.
 fn has_been_used(dir: &Path) -> std::io::Result<bool> {
     let len = |name: &str| match fs::metadata(dir.join(name)) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         found => found.map(|file| Some(file.len())),
     };
     Ok(len("wal")?.or(len("block")?.max(len("kv")?)).is_some_and(|len| len > 0))
@@ -172,7 +173,7 @@ impl Store {
         // Files of an interrupted attempt.
         for name in ["block", "kv", "wal"] {
             match fs::remove_file(dir.join(name)) {
-                Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(e.into()),
+                Err(e) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
                 _ => {}
             }
         }
@@ -208,7 +209,8 @@ impl Store {
     }
 
     /// Raises the maximum size of the store in `dir`, which must not be in use. A store cannot shrink, since its data
-    /// may lie anywhere. On raw devices, the store gets all of their space, whatever `size` is.
+    /// may lie anywhere. On raw devices, the store gets all of their space, whatever `size` is. On a full file system it keeps
+    /// its size, so that it can still be opened to delete data. Returns the size.
     ///
     /// # Errors
     /// If there is no store, or it cannot be changed.
@@ -222,7 +224,13 @@ impl Store {
             return Ok(superblock.size);
         }
         let devices = open_existing(dir, &superblock, Access::Write)?;
-        Ok(growth::enlarge_files(dir, &*devices.block, superblock, size)?)
+        match growth::enlarge_files(dir, &*devices.block, superblock, size) {
+            Err(e) if matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                tracing::warn!("{}: the store cannot grow until a later start: {e}", dir.display());
+                Ok(Superblock::read(dir)?.size)
+            }
+            size => Ok(size?),
+        }
     }
 
     /// Opens a store with its own threads, which call `on_event`.
