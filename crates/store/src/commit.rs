@@ -367,15 +367,18 @@ impl Committer {
         self.shared.read_state().layers.frozen.front().cloned()
     }
 
+    fn check_not_taken_over(&self) -> Result<(), String> {
+        let Layout::Raw(segments) = &self.shared.devices.layout else { return Ok(()) };
+        segments.check_not_taken_over().map_err(|e| self.fail("the store cannot be used", e))
+    }
+
     /// Checkpoints the oldest frozen overlay; `false` if there is none, or it is not committed yet.
     fn checkpoint(&self) -> Result<bool, String> {
         let Some(overlay) = self.oldest_frozen() else { return Ok(false) };
         if self.committed_txn() < overlay.last_txn {
             return Ok(false);
         }
-        if let Layout::Raw(segments) = &self.shared.devices.layout {
-            segments.check_not_taken_over().map_err(|e| self.fail("the store cannot be used", e))?;
-        }
+        self.check_not_taken_over()?;
         self.write_deferred()?;
         self.shared.devices.block.sync().map_err(|e| self.fail("data cannot be synced", e))?;
         let mark = locked(&self.wal).mark_after(overlay.last_txn, overlay.next_id);
@@ -432,8 +435,18 @@ impl Committer {
 
     /// Takes a step of [`crate::kv::KvBase::tidy`], or else moves metadata back to its own device.
     fn tidy(&self) -> Result<bool, String> {
+        let has_worked = self.take_tidying_step()?;
+        // For the next step. Most calls find nothing to do, and should not read the disk.
+        if has_worked {
+            self.check_not_taken_over()?;
+        }
+        Ok(has_worked)
+    }
+
+    fn take_tidying_step(&self) -> Result<bool, String> {
         let base = self.shared.read_state().layers.base.clone();
         if self.shared.compaction.begins(|| self.oldest_frozen().map(|overlay| overlay.last_txn)) {
+            self.check_not_taken_over()?;
             base.request_compaction();
         }
         let layout = &self.shared.devices.layout;

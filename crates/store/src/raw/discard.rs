@@ -102,6 +102,11 @@ impl Discards {
         self.lock().age();
     }
 
+    /// Whether a range has been free for long enough.
+    pub fn has_due(&self) -> bool {
+        !self.unsupported.load(Ordering::Relaxed) && !self.lock().due.is_empty()
+    }
+
     /// Discards what is free in one range; `false` if there is nothing to do.
     pub fn run(&self, device: &dyn BlockDevice, free: &SharedAllocator) -> bool {
         // On a full disk, writes might need just these blocks.

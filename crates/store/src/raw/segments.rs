@@ -198,7 +198,9 @@ impl Segments {
     /// Discards one large range of free space; `false` if there is none.
     pub fn discard(&self) -> bool {
         let (discards, space) = (self.discards.get(), self.space(Role::Block));
-        discards.zip(space).is_some_and(|(discards, space)| discards.run(&*self.block, &space))
+        let Some((discards, space)) = discards.zip(space) else { return false };
+        // What is free for us may be in use for the other process.
+        discards.has_due() && self.check_not_taken_over().is_ok() && discards.run(&*self.block, &space)
     }
 
     fn read_map(&self) -> RwLockReadGuard<'_, Map> {

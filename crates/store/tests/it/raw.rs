@@ -202,6 +202,43 @@ fn a_store_that_was_started_again_elsewhere_makes_no_checkpoint() {
     assert!(refused.contains("another process uses its disk"), "{refused}");
 }
 
+/// An idle store with space to discard, whose disk another process has used since.
+fn taken_over() -> (SimDisk, Store) {
+    let disk = SimDisk::raw(128 * MIB, 8 * MIB, &[]);
+    let start = || {
+        let (devices, superblock) = disk.raw_devices().unwrap();
+        Store::open_devices(devices, Options { discard: true, ..options() }, "sim", &superblock).unwrap()
+    };
+    let write = TxOp::Write { coll: Coll::Meta, oid: object(0), off: 0, data: vec![7; 16 << 20].into(), fadvise: 0 };
+    let remove = TxOp::Remove { coll: Coll::Meta, oid: object(0) };
+    let first = start();
+    first.submit(0, &first_txn()).unwrap();
+    [write, remove].into_iter().for_each(|op| first.submit(0, &Transaction { ops: vec![op] }).unwrap());
+    first.commit_step().unwrap();
+    // For the checkpoint that frees the blocks.
+    first.compact();
+    first.commit_step().unwrap();
+    start().close().unwrap();
+    (disk, first)
+}
+
+#[test]
+fn a_store_that_was_started_again_elsewhere_discards_nothing() {
+    let (disk, store) = taken_over();
+    let before = disk.discarded();
+    _ = store.close();
+    assert_eq!(disk.discarded(), before);
+}
+
+#[test]
+fn a_store_that_was_started_again_elsewhere_is_not_compacted() {
+    let (disk, store) = taken_over();
+    let before = disk.ops();
+    store.compact();
+    assert!(store.commit_step().is_err_and(|e| e.to_string().contains("another process uses its disk")));
+    assert_eq!(disk.ops(), before);
+}
+
 #[test]
 fn a_device_that_is_used_gone_shrunk_or_not_the_right_one_is_named_in_one_line() {
     let lab = Lab::new("wrong");
