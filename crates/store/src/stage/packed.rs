@@ -16,6 +16,9 @@ use crate::pack::{Packed, PackedExtent};
 use crate::read::{Source, copy_piece};
 use crate::record::Piece;
 
+/// Copies of shared extents, which free nothing, leave this part of the store.
+const KEPT_ONE_IN: u64 = 10;
+
 impl Stage<'_> {
     /// Stores what of a write is compressed, and the rest of the data before it. The caller writes `pieces`, and what
     /// comes from the returned offset on.
@@ -147,9 +150,15 @@ impl Stage<'_> {
             };
             let rest: Vec<(u64, u64)> = chunk.blocks_in(&extent).filter_map(place).collect();
             let (blocks, stored) = (rest.len() as u64, extent.stored_blocks());
-            let is_small = blocks <= stored / 2 || blocks <= stored && !self.is_shared(&extent)?;
-            // Nobody has counted these blocks when the write was admitted, and a snapshot may keep the extent.
-            if blocks > 0 && is_small && blocks <= self.shared.spare_blocks_for_optional(self.state) {
+            if blocks == 0 || blocks > stored {
+                continue;
+            }
+            // Nobody has counted these blocks when the write was admitted, nor when those behind it were.
+            let (most, kept) = match self.is_shared(&extent)? {
+                true => (stored / 2, self.shared.size() / BLOCK / KEPT_ONE_IN),
+                false => (stored, 0),
+            };
+            if blocks <= most && blocks + kept <= self.shared.spare_blocks_for_optional(self.state) {
                 self.unpack_rest(onode, &extent, &rest)?;
             }
         }

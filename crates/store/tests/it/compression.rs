@@ -423,6 +423,22 @@ fn cutting_shared_extents_does_not_use_up_the_reserve() {
     assert_sound(&disk, store);
 }
 
+/// The OSD has admitted further writes by their size alone.
+#[test]
+fn cutting_shared_extents_takes_nothing_of_the_last_tenth() {
+    let disk = SimDisk::raw(128 * MIB, 8 * MIB, &[]);
+    let store = compressing(&disk);
+    store.submit(0, &first_txn()).unwrap();
+    change(&store, vec![write(0, 0, &text(1, MIB)), clone(0, 1)]);
+    let rest = Bytes::from(vec![1; (store.statfs().available - 8 * MIB) as usize]);
+    change(&store, vec![TxOp::Write { coll: Coll::Meta, oid: object(1), off: 0, data: rest, fadvise: 0 }]);
+    let before = space(&store).allocated;
+    for extent in 0..16 {
+        change(&store, vec![TxOp::Zero { coll: pg(0), oid: object(0), off: extent * 16 * BLOCK, len: 14 * BLOCK }]);
+    }
+    assert_eq!(space(&store).allocated, before);
+}
+
 #[test]
 fn cutting_extents_leaves_the_space_that_the_rest_of_its_transaction_needs() {
     let disk = SimDisk::raw(128 * MIB, 8 * MIB, &[]);
