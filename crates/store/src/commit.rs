@@ -55,6 +55,8 @@ pub struct Queued {
     pub direct: Vec<Phys>,
     /// … and the position in [`DirectWrites`] up to which that must be written first.
     pub data_end: Seq,
+    /// It records blocks as unreadable. If their write-back has failed, the log still has them, and only a sync reports that.
+    pub found_damage: bool,
 }
 
 #[derive(Debug, Default)]
@@ -181,10 +183,10 @@ impl Committer {
 
     /// Must be called in the order of transaction numbers. The transaction is committed after the next
     /// [`Self::release`].
-    pub fn enqueue(&self, token: Option<u64>, record: Record, direct: Vec<Piece>) {
+    pub fn enqueue(&self, token: Option<u64>, record: Record, direct: Vec<Piece>, found_damage: bool) {
         let places = direct.iter().map(|p| p.phys).collect();
         let data_end = self.direct_writes.put(direct);
-        locked(&self.queue).items.push_back(Queued { token, record, direct: places, data_end });
+        locked(&self.queue).items.push_back(Queued { token, record, direct: places, data_end, found_damage });
     }
 
     /// How many transactions without a token wait for their commit to begin.
@@ -276,7 +278,7 @@ impl Committer {
 
     /// Makes a batch durable and reports it at once. Returns the size of all deferred data.
     fn commit(&self, mut batch: Vec<Queued>, report: &mut dyn FnMut(Committed)) -> Result<usize, String> {
-        if batch.iter().any(|q| !q.direct.is_empty()) {
+        if batch.iter().any(|q| !q.direct.is_empty() || q.found_damage) {
             let block = &*self.shared.devices.block;
             let end = batch.last().map_or(0, |q| q.data_end);
             self.direct_writes.write_before(end, block).map_err(|e| self.data_failed(e))?;

@@ -367,8 +367,8 @@ impl Shared {
             Source::Disk => device.read_from_disk(off, len, out),
         };
         match read(first * BLOCK, len, out) {
-            // Blocks that were never written may lie beyond the end of the file.
-            Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof && !waiting.is_empty() => {
+            // Blocks that are not written yet may lie beyond the end of the file, or on a bad sector.
+            Err(_) if !waiting.is_empty() => {
                 for at in (first..).take(blocks) {
                     if waiting.iter().any(|p| (p.phys..p.phys + p.blocks).contains(&at)) {
                         out.resize(out.len() + BLOCK as usize, 0);

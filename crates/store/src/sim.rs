@@ -116,6 +116,8 @@ struct Inner {
     /// Writes since the last sync: operation count of the whole disk, page, and its new content.
     unsynced: Vec<(u64, u64, Page)>,
     ignores_syncs: bool,
+    /// The next sync fails.
+    has_lost_writes: bool,
     /// Pages that cannot be read until they are overwritten.
     unreadable: SortedSet<u64>,
     /// Pages of which the page cache has wrong contents.
@@ -332,6 +334,19 @@ impl SimDevice {
         locked(&self.inner).reads_failing = n;
     }
 
+    /// The kernel fails to write what is not synced yet, and drops it from the page cache. Only the next sync reports that.
+    pub fn fail_write_back(&self) {
+        let mut inner = locked(&self.inner);
+        let Inner { now, synced, unsynced, has_lost_writes, .. } = &mut *inner;
+        for (_, page, _) in unsynced.drain(..) {
+            match synced.pages.get(&page) {
+                Some(old) => now.pages.insert(page, old.clone()),
+                None => now.pages.remove(&page),
+            };
+            *has_lost_writes = true;
+        }
+    }
+
     /// Overwrites page `to` with the content of page `from` (a misdirected write).
     pub fn misdirect_write(&self, from: u64, to: u64) {
         let mut inner = locked(&self.inner);
@@ -460,6 +475,9 @@ impl BlockDevice for SimDevice {
             faults.syncs += 1;
         }
         let mut inner = locked(&self.inner);
+        if std::mem::take(&mut inner.has_lost_writes) {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
         if !inner.ignores_syncs {
             let Inner { now, synced, unsynced, .. } = &mut *inner;
             for (_, page, content) in unsynced.drain(..) {

@@ -69,6 +69,8 @@ pub struct Staged {
     pub logged: Vec<Piece>,
     /// Data to be written and synced before the log record.
     pub direct: Vec<Piece>,
+    /// Whether it has needed old data that could not be read.
+    pub found_damage: bool,
     /// All chunks that it looked at.
     chunks: BTreeMap<(u64, u64), (Chunk, bool)>,
     /// By how much attributes have grown, not counting those that have shrunk.
@@ -154,6 +156,7 @@ pub struct Stage<'a> {
     effort: Effort,
     /// See [`Staged::added_attr_bytes`].
     added_attr_bytes: u64,
+    found_damage: bool,
 }
 
 /// Whether a transaction may take space for work that can be left undone.
@@ -197,6 +200,7 @@ impl<'a> Stage<'a> {
             known: &KnownCrcs::NONE,
             effort: Effort::Least,
             added_attr_bytes: 0,
+            found_damage: false,
         };
         let done = match task {
             Task::Apply(txn, packed, known, effort) => {
@@ -211,8 +215,8 @@ impl<'a> Stage<'a> {
             }
             return Err(e);
         }
-        let Self { colls, logged, direct, chunks, added_attr_bytes, .. } = stage;
-        Ok(Staged { colls, logged, direct, chunks, added_attr_bytes })
+        let Self { colls, logged, direct, chunks, added_attr_bytes, found_damage, .. } = stage;
+        Ok(Staged { colls, logged, direct, found_damage, chunks, added_attr_bytes })
     }
 
     fn apply_all(&mut self, ops: &'a [TxOp], packed: &PackedWrites) -> Result<()> {

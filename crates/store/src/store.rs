@@ -620,7 +620,7 @@ impl Store {
         // What is queued gets committed, even after a panic.
         state.check();
         // Queued under the lock, so that transactions are logged in the order of their numbers.
-        self.committer.enqueue(token, record, staged.direct);
+        self.committer.enqueue(token, record, staged.direct, staged.found_damage);
         Ok(())
     }
 

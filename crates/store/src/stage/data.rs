@@ -228,6 +228,7 @@ impl Stage<'_> {
             self.shared.read_blocks(std::slice::from_ref(block), Source::Anywhere, &mut data)
         };
         let unreadable = read_repeatedly(read, || self.shared.drop_cached(&[(phys, 1)])).is_err();
+        self.found_damage |= unreadable;
         data.resize(BLOCK as usize, 0);
         OldBlock { data, unreadable }
     }

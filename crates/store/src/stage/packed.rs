@@ -109,6 +109,7 @@ impl Stage<'_> {
                 shared.packer.unpack(extent, &self.stored(extent)?, &mut data).map(|()| data)
             };
             let data = read_repeatedly(read, || shared.drop_cached(&extent.runs)).ok();
+            self.found_damage |= data.is_none();
             self.unpacked = Some((extent.clone(), data));
         }
         self.unpacked.as_ref()?.1.as_deref()

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use os::{Coll, MemStore, ObjectRead, ReadError, Transaction, TxOp};
+use os::{Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, ReadError, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
-use store::{BlockDevice, OpenError, Store, WalError, fsck_devices};
+use store::{BlockDevice, OpenError, Options, Store, WalError, fsck_devices};
 
-use crate::gen_txn::{Rng, apply_both, contents, first_txn, object, open, options, superblock, txn};
+use crate::gen_txn::{Rng, apply_both, contents, first_txn, object, open, options, pg, superblock, txn};
 
 const COLL: Coll = Coll::Meta;
 
@@ -230,6 +230,40 @@ fn a_bad_last_block_is_good_again_when_it_is_written_up_to_the_end_of_its_object
     assert_eq!(read_after(11, write(0, 1999)), None);
     assert_eq!(read_after(12, write(1, 1999)), None);
     assert_eq!(read_after(13, write(0, 2000)).unwrap(), vec![9; 2000]);
+}
+
+#[test]
+fn a_block_whose_write_back_has_failed_is_not_made_bad_while_the_log_has_it() {
+    let (mode, algorithm) = (CompressionMode::Force, Algorithm::Lz4);
+    let lz4 = Compression { mode, algorithm, required_ratio: 0.875, min_blob_size: 8192, max_blob_size: 128 << 10 };
+    let (coll, oid, data) = (pg(0), object(0), Bytes::from(vec![7; 16 << 10]));
+    let write = |data: Bytes| TxOp::Write { coll, oid: oid.clone(), off: 0, data, fadvise: 0 };
+    for pools in [vec![], vec![(1, lz4)]] {
+        let disk = disk_with(0);
+        let options = Options { deferred_bytes: 1, ..options() };
+        let store = Store::open_devices(disk.devices(), options, "sim", &superblock()).unwrap();
+        store.set_compression(pools.into_iter().collect());
+        store.submit(0, &Transaction { ops: vec![write(data.clone())] }).unwrap();
+        store.commit_step().unwrap();
+        disk.block.fail_write_back();
+        store.submit(1, &Transaction { ops: vec![write("x".into())] }).unwrap();
+        assert!(store.commit_step().is_err());
+        drop(store);
+        assert_eq!(open(&disk).unwrap().read(coll, &oid, 0, u64::MAX).unwrap().unwrap(), data);
+    }
+}
+
+#[test]
+fn a_bad_sector_below_data_that_is_still_in_memory_fails_no_read() {
+    let disk = disk_with(0);
+    let store = open(&disk).unwrap();
+    let append = TxOp::Write { coll: COLL, oid: object(0), off: 16 << 10, data: vec![1; 4096].into(), fadvise: 0 };
+    for txn in [write(0, 16 << 10), Transaction { ops: vec![append] }] {
+        store.submit(0, &txn).unwrap();
+        store.commit_step().unwrap();
+    }
+    disk.block.make_page_unreadable(find(&*disk.block, &[1; 16 << 10]) / 4096 + 4);
+    assert_eq!(store.read(COLL, &object(0), 0, u64::MAX).unwrap().unwrap(), vec![1; 20 << 10]);
 }
 
 #[test]
