@@ -31,7 +31,7 @@ use types::{DataSegment, EntityAddr, EntityAddrVec, EntityName, GHObject, UTime}
 
 mod shard;
 mod timers;
-pub use shard::{Served, Shard, Wanted};
+pub use shard::{ReadMark, Served, Shard, Wanted};
 pub use timers::Timers;
 
 /// The time of an input.

@@ -52,7 +52,16 @@ pub struct Wanted {
     pub oid: GHObject,
     pub off: u64,
     pub len: u64,
-    /// When the shard has asked for it, and the last write to its PG by then.
+    /// When the shard has asked for it, and what its PG had done by then.
     pub since: Now,
+    pub mark: ReadMark,
+}
+
+/// Lets a PG tell later whether an object has changed during a read.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadMark {
+    /// The last write to the PG.
     pub version: EVersion,
+    /// Changes whenever recovery or a repair replaces the object, which the log does not show.
+    pub replacements: u32,
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use node::Token;
+use node::{ReadMark, Token};
 use os::{BLOCK, ReadError};
-use types::{DataSegment, EVersion, HObject, OsdOp, op};
+use types::{DataSegment, HObject, OsdOp, op};
 
 use crate::client::ClientOp;
 use crate::copy::PgCopy;
@@ -24,18 +24,30 @@ pub(crate) struct Reads {
     last_id: u64,
     /// Ops that wait for another PG's object.
     pub copies: BTreeMap<Token, ClientOp>,
+    /// How often objects were recovered or repaired here. They are counted in groups, so that few reads are repeated in vain.
+    replacements: [u32; 16],
 }
 
 #[derive(Debug)]
 struct PendingRead {
     op: ClientOp,
-    /// The newest write when the read began.
-    since: EVersion,
+    since: ReadMark,
     left: BTreeMap<Token, ReadRange>,
     failed: Option<(HObject, String)>,
 }
 
 impl Reads {
+    /// The objects of a PG differ in the highest bits of their hash. Clones have that of their head.
+    fn group(soid: &HObject) -> usize {
+        (soid.hash >> 28) as usize
+    }
+
+    /// Invalidates the data of reads in progress.
+    pub fn note_replaced(&mut self, soid: &HObject) {
+        let count = &mut self.replacements[Self::group(soid)];
+        *count = count.wrapping_add(1);
+    }
+
     /// All ops that wait for data.
     pub fn ops_mut(&mut self) -> impl Iterator<Item = &mut ClientOp> {
         self.ops.values_mut().map(|read| &mut read.op).chain(self.copies.values_mut())
@@ -192,6 +204,12 @@ impl PgCopy {
             self.reads.by_token.insert(token, id);
             left.insert(token, range);
         }
-        self.reads.ops.insert(id, PendingRead { op, since: self.info.last_update, left, failed: None });
+        let since = self.read_mark(&op.msg.hobj);
+        self.reads.ops.insert(id, PendingRead { op, since, left, failed: None });
+    }
+
+    /// For [`Self::was_unchanged`].
+    pub(crate) fn read_mark(&self, soid: &HObject) -> ReadMark {
+        ReadMark { version: self.info.last_update, replacements: self.reads.replacements[Reads::group(soid)] }
     }
 }

@@ -745,6 +745,7 @@ impl PgCopy {
     /// This copy has the object (or has deleted it) at `version`.
     pub(crate) fn got(&mut self, soid: &HObject, version: EVersion) {
         self.missing.got(soid, version);
+        self.reads.note_replaced(soid);
         self.info.last_complete = self.complete_to();
         self.info.stats.stats.sum.num_objects_missing = self.missing.len() as i64;
         self.dirty.info = true;

@@ -12,12 +12,12 @@
 //! | the primary may still carry out a write of a client that is blocklisted | no lease since the map that says so |
 //! | a write has not reached all members, or we have not heard that it has | `last_update_ondisk` |
 //! | the object is to be recovered, or was and is not in the store yet | `missing`, `recovered` |
-//! | it was written while we read | the log |
+//! | it was written or repaired while we read | the log, `ReadMark` |
 
 use std::time::Duration;
 
 use messages::{MOSDOp, MOSDOpReply};
-use node::{Level, Now};
+use node::{Level, Now, ReadMark};
 use types::errno::EAGAIN;
 use types::{EVersion, Epoch, HObject, SNAP_HEAD, osd_flag};
 
@@ -112,8 +112,8 @@ impl Replica {
         }
     }
 
-    /// The data that a read needs is there; `since` is the newest write that there was when it was asked for.
-    pub(crate) fn go_on_at_replica(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, since: EVersion) {
+    /// The data that a read needs is there; `since` is from when it was asked for.
+    pub(crate) fn go_on_at_replica(&mut self, pg: &mut PgCopy, env: &mut Env, op: ClientOp, since: ReadMark) {
         // Otherwise the data may be of several versions. The lease may have ended meanwhile: the answer was true when
         // the read began.
         match pg.was_unchanged(&op.head(), since) {
@@ -158,9 +158,11 @@ impl PgCopy {
         self.is_untouched_since(head, self.last_update_ondisk) || injected_bugs::has(Bug::UncommittedRead)
     }
 
-    /// Whether an object stayed the same since this was the newest write. False if the log no longer tells.
-    pub(crate) fn was_unchanged(&self, head: &HObject, since: EVersion) -> bool {
-        self.log.tail <= since && self.is_untouched_since(head, since)
+    /// Whether an object stayed the same since its mark was taken. False if that is no longer known.
+    pub(crate) fn was_unchanged(&self, head: &HObject, since: ReadMark) -> bool {
+        self.read_mark(head).replacements == since.replacements
+            && self.log.tail <= since.version
+            && self.is_untouched_since(head, since.version)
     }
 
     fn is_untouched_since(&self, head: &HObject, v: EVersion) -> bool {

@@ -5,7 +5,7 @@
 //! nothing had happened.
 //!
 //! If its data is not in memory, it is checked and carried out once more when that has been read. The data counts only if the
-//! log shows no write to the object meanwhile.
+//! object was neither written nor repaired meanwhile.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ impl Pg {
         op.trace.mark(arrived, Event::Started);
         let request = |op: ClientOp| Message { tid, priority, body: Body::MOSDOp(op.msg) };
         if let Some((wanted, data)) = data {
-            if !self.pg.was_unchanged(&op.head(), wanted.version) && !injected_bugs::has(Bug::OutdatedShardRead) {
+            if !self.pg.was_unchanged(&op.head(), wanted.mark) && !injected_bugs::has(Bug::OutdatedShardRead) {
                 return Served::Declined(request(op));
             }
             op.prefetched.insert(ReadRange { soid: wanted.oid.hobj, off: wanted.off, len: wanted.len }, data.into());
@@ -71,8 +71,8 @@ impl Pg {
             }
             Some(Executed::Blocked(Blocked::Read(ranges))) if ranges.len() == 1 && op.prefetched.is_empty() => {
                 let ReadRange { ref soid, off, len } = ranges[0];
-                let (coll, oid, version) = (self.pg.coll(), soid.clone().into(), self.pg.info.last_update);
-                let wanted = Wanted { coll, oid, off, len, since: env.now, version };
+                let (coll, oid, mark) = (self.pg.coll(), soid.clone().into(), self.pg.read_mark(soid));
+                let wanted = Wanted { coll, oid, off, len, since: env.now, mark };
                 Served::NeedsData(request(op), Box::new(wanted))
             }
             _ => Served::Declined(request(op)),

@@ -161,6 +161,41 @@ fn data_that_was_overwritten_while_it_was_read_is_not_returned() {
     assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("no valid order")));
 }
 
+/// Repairs an object while a shard reads its damaged byte.
+fn reads_correctly_during_repair(seed: u64) -> bool {
+    let mut c = Cluster::new(seed, &Plan { model_disks: true, ..Plan::default() });
+    c.wait_up(3);
+    c.create_pool_as(&PoolPlan { size: 3, min_size: 2, pg_num: 1 });
+    c.wait_clean();
+    let object = ObjectOp::new(c.work.borrow().pools[0], "a");
+    ask(&mut c, object.clone().write_full(Bytes::from("ab")));
+    c.run(1);
+    let primary = *c.osds.iter().find(|h| c.world.osd(**h).unwrap().pgs().any(|pg| pg.is_primary())).unwrap();
+    // The object's digest covers only reads of all of it.
+    let bytes = [(0, "a"), (1, "b")].map(|(off, byte)| (object.clone().read(off, 1), byte));
+    let damaged = (0..1000).find_map(|_| {
+        c.world.damage_contents(primary);
+        bytes.iter().find(|(read, byte)| ask(&mut c, read.clone()).data(0) != byte)
+    });
+    let (read, byte) = damaged.unwrap();
+    (c.world.uncached_percent, c.world.shard_read_time) = (100, Duration::from_millis(450));
+    // Some are left to the OSD.
+    let on_shard = |_| Some(post(&mut c, read.clone())).filter(|read| !c.wait_reply(*read, Duration::from_millis(20)));
+    let request = (0..10).find_map(on_shard).unwrap();
+    c.post_mgr_command(&json!({"prefix": "pg repair", "pgid": format!("{}.0", object.pool)}));
+    assert!(!c.wait_reply(request, Duration::from_millis(400)));
+    assert_eq!(c.world.osd(primary).unwrap().repaired(), 1);
+    reply(&mut c, request).data(0) == byte
+}
+
+#[test]
+fn data_that_was_repaired_while_it_was_read_is_not_returned() {
+    let all_are_correct = || [1, 5, 7, 11].into_iter().all(reads_correctly_during_repair);
+    assert!(all_are_correct());
+    pg::injected_bugs::inject(Some(pg::injected_bugs::Bug::OutdatedShardRead));
+    assert!(!all_are_correct());
+}
+
 #[test]
 fn a_primary_that_is_cut_off_answers_only_until_its_lease_ends() {
     let (mut c, object, primary) = cluster();
