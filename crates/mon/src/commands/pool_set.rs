@@ -320,10 +320,9 @@ fn set_option(c: &mut Cmd, id: PoolId, var: &str, val: &str) -> Result<(), Fail>
     };
     let value = match kind {
         _ if val == "unset" && (*kind == PoolOptType::Str || var == "csum_type") => None,
-        PoolOptType::Str if val.is_empty() => None,
         PoolOptType::Str => {
             check_word(var, val)?;
-            Some(PoolOptValue::Str(val.to_owned()))
+            (!val.is_empty()).then(|| PoolOptValue::Str(val.to_owned()))
         }
         PoolOptType::Int if var == "csum_type" => Some(PoolOptValue::Int(csum_type(val)?)),
         PoolOptType::Int => {

@@ -219,6 +219,7 @@ fn invalid_settings_of_pools_are_refused() {
         |var: &str, val: &str| c.run(&format!(r#"{{"prefix":"osd pool set","pool":"p","var":"{var}","val":"{val}"}}"#));
     for (var, val, why) in [
         ("compression_mode", "nonsense", "unrecognized compression mode 'nonsense'"),
+        ("compression_mode", "", "unrecognized compression mode ''"),
         ("compression_algorithm", "nonsense", "unrecognized compression_algorithm 'nonsense'"),
         ("compression_required_ratio", "2", "compression_required_ratio is out of range (0-1): '2'"),
         ("csum_type", "nonsense", "unrecognized csum_type 'nonsense'"),
