@@ -210,6 +210,10 @@ pub fn why_not_open(error: &OpenError, dir: &ClusterDir, daemon: &Daemon) -> Str
             format!("{device} {UNREADABLE}: {source}{}", replace_disk(dir, daemon))
         }
         // These are no signs of lost data.
+        OpenError::Device(e @ DeviceError::InUse(device))
+        | OpenError::Superblock(SuperblockError::Device(e @ DeviceError::InUse(device))) => {
+            format!("{at}: {e}; `lsblk {device}` and `fuser -v {device}` show who has it")
+        }
         OpenError::Device(e @ (DeviceError::UnknownLink(_) | DeviceError::NamedTwice(_))) => format!("{at}: {e}"),
         OpenError::Superblock(SuperblockError::Device(_)) | OpenError::Device(_) => {
             format!("{at}: {}{}", error_chain(error), replace_disk(dir, daemon))
@@ -359,6 +363,13 @@ mod tests {
         let said = |error: OpenError| why_not_open(&error, &dir, &Daemon::Osd(3));
         assert_eq!(said(KvError::Damaged(String::new()).into()).matches("store repair").count(), 1);
         assert!(said(DeviceError::UnknownLink("block.db").into()).ends_with("remove the link"));
+    }
+
+    #[test]
+    fn a_busy_device_is_no_reason_to_give_up_an_osd() {
+        let dir = ClusterDir::new(Path::new("cluster")).unwrap();
+        let said = why_not_open(&DeviceError::InUse("/dev/fast".into()).into(), &dir, &Daemon::Osd(3));
+        assert!(said.ends_with("`fuser -v /dev/fast` show who has it"), "{said}");
     }
 
     #[test]
