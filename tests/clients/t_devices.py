@@ -255,6 +255,8 @@ def an_osd_whose_device_shrank_or_is_taken_says_so_in_one_line_and_has_all_data_
             one_line(c.start('osd.1', rc=1), disk, 'in use')
         finally:
             os.close(taken)
+        said = ' '.join(c.spirula('explain', 'osd.1').text.split())
+        assert 'its log ends with an error' in said and disk + ' is in use' in said, said
 
         c.start('osd.1')
         c.wait_clean()

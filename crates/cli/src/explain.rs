@@ -140,6 +140,7 @@ pub fn local_answer(dir: &ClusterDir, question: &To) -> Value {
             if !dir.is_host() || dir.root() != Path::new("/") {
                 (place["dir"], place["conf"]) = (json!(dir.root()), json!(dir.conf_file()));
             }
+            place["last_errors"] = last_errors(dir);
             place
         }
         _ => Value::Null,
@@ -195,6 +196,7 @@ impl Target {
                 place.insert("dir".to_owned(), json!(dir.root()));
             }
             place.insert("logs".to_owned(), json!(dir.logs()));
+            place.insert("last_errors".to_owned(), last_errors(dir));
             if dir.is_host() {
                 place.insert("host".to_owned(), json!(true));
             }
@@ -272,6 +274,12 @@ fn processes(dir: &ClusterDir) -> Value {
         asked.into_iter().map(|(name, state)| (name, state.join().unwrap_or(Value::Null))).collect()
     });
     Value::Object(states)
+}
+
+/// The errors with which the logs of a folder's daemons end. One that cannot start has no other way to tell.
+fn last_errors(dir: &ClusterDir) -> Value {
+    let all: Vec<Daemon> = dir.daemons().unwrap_or_default();
+    all.iter().filter_map(|daemon| Some((daemon.to_string(), process::last_error(dir, daemon)?))).collect()
 }
 
 /// See [`To::LocalProcesses`].

@@ -4,7 +4,7 @@
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
 
 use std::fs::{File, OpenOptions};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
@@ -335,11 +335,26 @@ fn why_exited(dir: &ClusterDir, daemon: &Daemon, child: &mut Child, status: Exit
 /// The end of a sentence which says that a daemon has exited.
 pub(crate) fn last_log_line(dir: &ClusterDir, daemon: &Daemon) -> String {
     let path = dir.log_file(daemon);
-    let log = std::fs::read(&path).unwrap_or_default();
-    match String::from_utf8_lossy(&log).lines().rev().find(|l| !l.trim().is_empty()) {
-        Some(last) => format!("; the last line of {}: {}", path.display(), last.trim()),
+    match last_line(&path) {
+        Some(last) => format!("; the last line of {}: {last}", path.display()),
         None => " without a message".to_owned(),
     }
+}
+
+/// The error with which the log of a daemon ends, if it does, without time and name.
+pub(crate) fn last_error(dir: &ClusterDir, daemon: &Daemon) -> Option<String> {
+    let line = last_line(&dir.log_file(daemon))?;
+    let error = line.split_once(' ')?.1.strip_prefix("ERROR ")?;
+    let without_name = [": ", " exits: "].iter().find_map(|end| error.strip_prefix(&format!("{daemon}{end}")));
+    Some(without_name.unwrap_or(error).to_owned())
+}
+
+fn last_line(log: &Path) -> Option<String> {
+    const READ_MAX: u64 = 64 << 10;
+    let (mut file, mut end) = (File::open(log).ok()?, Vec::new());
+    file.seek(SeekFrom::Start(file.metadata().ok()?.len().saturating_sub(READ_MAX))).ok()?;
+    file.take(READ_MAX).read_to_end(&mut end).ok()?;
+    String::from_utf8_lossy(&end).lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned)
 }
 
 /// Ends a daemon with a signal, and waits until its process is gone. Returns whether it was running.

@@ -26,7 +26,7 @@ pub enum To {
     /// This machine: which of the cluster's daemons are running on it: `true`, `false`, `"suspended PID"`, or `"silent"` if
     /// it does not react.
     LocalProcesses,
-    /// This machine: what commands need to find the cluster ([`crate::Place`]).
+    /// This machine: what commands need to find the cluster ([`crate::Place`]), and the errors with which its logs end.
     Place,
 }
 

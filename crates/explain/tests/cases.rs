@@ -56,6 +56,15 @@ fn a_disk_that_is_only_full_need_not_be_replaced() {
 }
 
 #[test]
+fn a_start_that_has_failed_is_not_simply_recommended_again() {
+    let recorded = include_str!("../testdata/store-failed.txt").replace("the store failed, no more", "something else");
+    let text = played(&recorded.replace("place: {", r#"place: {"last_errors":{"osd.1":"/dev/sdb is read-only"},"#));
+    let said = text[parts(&text).0.len()..].split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(said.contains("its log ends with an error: /dev/sdb is read-only"), "{said}");
+    assert!(said.contains("after you have dealt with"), "{said}");
+}
+
+#[test]
 fn an_osd_that_is_out_need_not_be_marked_out() {
     for (recorded, instead) in [
         (include_str!("../testdata/too-many-repairs.txt"), "ceph osd safe-to-destroy 0"),

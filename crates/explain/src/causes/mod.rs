@@ -142,7 +142,8 @@ fn downtime(f: &Facts, osd: OsdId) -> String {
         None if f.has_hanging_disk(osd) => ", because its disk does not answer".to_owned(),
         None => String::new(),
     };
-    format!("osd.{osd} {down}{notes}{why}")
+    let error = f.last_error(osd).map(|why| format!("; its log ends with an error: {why}")).unwrap_or_default();
+    format!("osd.{osd} {down}{notes}{why}{error}")
 }
 
 /// Advises to mark an OSD out, unless it is known to be out already.
@@ -151,10 +152,13 @@ fn mark_out(f: &Facts, osd: OsdId, does: impl Into<Text>) -> Option<Advice> {
         .then(|| Advice::new(Command::out(osd), does, safety::out(f, osd)).with_risk(RECOVERY_TRAFFIC))
 }
 
-/// Moves commands that start an OSD whose store has failed behind others that are safe: it will probably fail again.
+/// Moves commands that start an OSD that has failed behind others that are safe: it will probably fail again.
 fn failed_stores_last(f: &Facts, advice: &mut [Advice]) {
     let has_failed = |a: &Advice| match &a.command.act {
-        Act::Start(name) => name.strip_prefix("osd.").and_then(|id| f.store_error(id.parse().ok()?)).is_some(),
+        Act::Start(name) => {
+            let osd = name.strip_prefix("osd.").and_then(|id| id.parse().ok());
+            osd.is_some_and(|osd| f.store_error(osd).or(f.last_error(osd)).is_some())
+        }
         _ => false,
     };
     if advice.iter().any(has_failed) {
@@ -224,6 +228,11 @@ fn start_osds(f: &Facts, osds: &[OsdId], then: &str) -> Vec<Advice> {
         _ if f.store_error(*osd).is_some() => Advice::new(
             Command::start_osd(f, *osd),
             format!("starts osd.{osd}, after you have checked or replaced its disk; {then}"),
+            safety::start_osd(),
+        ),
+        _ if f.last_error(*osd).is_some() => Advice::new(
+            Command::start_osd(f, *osd),
+            format!("starts osd.{osd}, after you have dealt with the error in its log; {then}"),
             safety::start_osd(),
         ),
         _ => Advice::new(Command::start_osd(f, *osd), format!("starts osd.{osd}; {then}"), safety::start_osd()),

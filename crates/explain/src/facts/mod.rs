@@ -154,6 +154,8 @@ pub struct Facts {
     pub processes: SortedMap<String, bool>,
     /// Those of them that run, and do not react.
     pub hanging: SortedMap<String, Hang>,
+    /// The errors with which their logs end.
+    pub last_errors: SortedMap<String, String>,
     /// What `spirula net test` found last, and when, in seconds since 1970.
     pub network: Vec<BadLink>,
     pub network_tested: u64,
@@ -199,6 +201,8 @@ impl Facts {
             f.hanging =
                 all.iter().filter_map(|(name, state)| Some((name.clone(), Hang::parse(state.as_str()?)?))).collect();
         }
+        let errors = of("place")["last_errors"].as_object().into_iter().flatten();
+        f.last_errors = errors.filter_map(|(name, why)| Some((name.clone(), why.as_str()?.to_owned()))).collect();
         f.network_test(of("net test"));
         f.place = Place::decode(of("place"));
         let blocked = of("osd dump")["blocklist"].as_object().into_iter().flatten();
@@ -306,6 +310,12 @@ impl Facts {
         let down_since = self.osds.get(&osd).filter(|o| !o.up)?.down_stamp?;
         let (at, why) = self.store_errors.get(&osd)?;
         (at + SHUTDOWN_SECS >= down_since).then_some(why)
+    }
+
+    /// The error with which the log of a stopped OSD ends, as after a failed start, unless [`Self::store_error`] has it.
+    pub fn last_error(&self, osd: OsdId) -> Option<&str> {
+        let error = self.last_errors.get(&format!("osd.{osd}")).filter(|_| self.is_dead(osd))?;
+        (!error.contains(STORE_FAILED.trim_start_matches(": ")) || self.store_error(osd).is_none()).then_some(error)
     }
 
     /// Whether an OSD is down because its store had no space.
