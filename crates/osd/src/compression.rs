@@ -14,18 +14,31 @@ use crate::context::Cx;
 /// space, and a part that is overwritten leaves the others alone for longer.
 const BLOB_SIZE: u64 = 64 << 10;
 
+/// For any disk, for hard disks, and for SSDs.
+const MAX_BLOB_SIZE_OPTIONS: [&str; 3] = [
+    "bluestore_compression_max_blob_size",
+    "bluestore_compression_max_blob_size_hdd",
+    "bluestore_compression_max_blob_size_ssd",
+];
+const MIN_BLOB_SIZE_OPTIONS: [&str; 3] = [
+    "bluestore_compression_min_blob_size",
+    "bluestore_compression_min_blob_size_hdd",
+    "bluestore_compression_min_blob_size_ssd",
+];
+
 /// `None` if nothing is compressed.
-fn settings(pool: &PgPool, cfg: &Config) -> Option<Compression> {
+fn settings(pool: &PgPool, cfg: &Config, is_rotational: bool) -> Option<Compression> {
     let text = |name| match pool.opts.get(name) {
         Some(PoolOptValue::Str(value)) => Some(value.as_str()),
         _ => None,
     };
-    let size = |name, default| {
+    let size = |name, [any, hdd, ssd]: [&str; 3]| {
         let own = pool.opts.get_i64(name).and_then(|size| u64::try_from(size).ok());
-        own.or_else(|| Some(cfg.u64(default))).filter(|size| *size > 0)
+        let of_disk = Some(if is_rotational { hdd } else { ssd }).filter(|option| cfg.is_set(option));
+        [own, Some(cfg.u64(any)), of_disk.map(|option| cfg.u64(option))].into_iter().flatten().find(|size| *size > 0)
     };
-    let max_blob_size = size("compression_max_blob_size", "bluestore_compression_max_blob_size").unwrap_or(BLOB_SIZE);
-    let min_blob_size = size("compression_min_blob_size", "bluestore_compression_min_blob_size");
+    let max_blob_size = size("compression_max_blob_size", MAX_BLOB_SIZE_OPTIONS).unwrap_or(BLOB_SIZE);
+    let min_blob_size = size("compression_min_blob_size", MIN_BLOB_SIZE_OPTIONS);
     let mode = text("compression_mode").unwrap_or_else(|| cfg.str("bluestore_compression_mode"));
     let algorithm = text("compression_algorithm").unwrap_or_else(|| cfg.str("bluestore_compression_algorithm"));
     let ratio = pool.opts.get_f64("compression_required_ratio");
@@ -40,15 +53,15 @@ fn settings(pool: &PgPool, cfg: &Config) -> Option<Compression> {
 }
 
 /// The settings of all pools that are compressed.
-pub(crate) fn of_pools(map: &OsdMap, cfg: &Config) -> PoolCompression {
-    map.pools.iter().filter_map(|(id, pool)| Some((*id, settings(pool, cfg)?))).collect()
+pub(crate) fn of_pools(map: &OsdMap, cfg: &Config, is_rotational: bool) -> PoolCompression {
+    map.pools.iter().filter_map(|(id, pool)| Some((*id, settings(pool, cfg, is_rotational)?))).collect()
 }
 
 impl Osd {
     /// Tells the store how to compress, if that has changed.
     pub(crate) fn update_compression(&mut self, cx: &mut Cx) {
         let Some(maps) = &self.maps else { return };
-        let now = of_pools(maps.current(), &self.cfg);
+        let now = of_pools(maps.current(), &self.cfg, self.setup.is_rotational());
         if now != self.compression {
             self.compression = now.clone();
             cx.out.push(Output::Compress(now));
@@ -58,6 +71,8 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
+    use types::options::Source;
+
     use super::*;
 
     #[test]
@@ -66,10 +81,22 @@ mod tests {
         pool.opts.set("compression_mode", Some(PoolOptValue::Str("force".into())));
         let mut sizes_with = |name, size| {
             pool.opts.set(name, Some(PoolOptValue::Int(size)));
-            settings(&pool, &Config::daemon()).map(|how| (how.min_blob_size, how.max_blob_size))
+            settings(&pool, &Config::daemon(), false).map(|how| (how.min_blob_size, how.max_blob_size))
         };
         assert_eq!(sizes_with("compression_max_blob_size", 1 << 17), Some((BLOB_SIZE, 1 << 17)));
         assert_eq!(sizes_with("compression_max_blob_size", 1 << 14), Some((1 << 14, 1 << 14)));
         assert_eq!(sizes_with("compression_min_blob_size", 1 << 13), Some((1 << 13, 1 << 14)));
+    }
+
+    #[test]
+    fn a_size_for_the_kind_of_disk_counts_unless_there_is_one_for_all() {
+        let mut cfg = Config::daemon();
+        cfg.set("bluestore_compression_mode", "force", Source::File).unwrap();
+        let mut sizes_with = |name, size| {
+            cfg.set(name, size, Source::File).unwrap();
+            [true, false].map(|is_rotational| settings(&PgPool::default(), &cfg, is_rotational).unwrap().min_blob_size)
+        };
+        assert_eq!(sizes_with("bluestore_compression_min_blob_size_hdd", "8192"), [8192, BLOB_SIZE]);
+        assert_eq!(sizes_with("bluestore_compression_min_blob_size", "16384"), [16384; 2]);
     }
 }

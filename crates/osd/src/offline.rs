@@ -128,7 +128,7 @@ impl<'a> Offline<'a> {
 
     /// How the pools' own options say that their data is compressed.
     pub fn compression(&self) -> os::PoolCompression {
-        crate::compression::of_pools(&self.map, &types::options::Config::daemon())
+        crate::compression::of_pools(&self.map, &types::options::Config::daemon(), false)
     }
 
     /// The acting set of the PG in the newest map of this store.

@@ -130,6 +130,11 @@ impl Config {
         })
     }
 
+    /// Whether any source has given the option a value, even the default.
+    pub fn is_set(&self, name: &str) -> bool {
+        self.set.get(name).is_some_and(|by_source| !by_source.is_empty())
+    }
+
     /// The options that differ from the defaults, with their values by source.
     pub fn changed(&self) -> impl Iterator<Item = (&'static str, &SortedMap<Source, String>)> {
         self.set.iter().map(|(name, by_source)| (*name, by_source))
