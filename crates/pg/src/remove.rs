@@ -16,6 +16,7 @@ use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgInfo, os
 use crate::accesses;
 use crate::copy::{OnCommit, PgCopy};
 use crate::env::{Env, PgConfig, PgOutput};
+use crate::missing::Missing;
 use crate::ops::SHARED_PART;
 use crate::persist::{Leftovers, clear_metadata, mark_deleting, write_epoch};
 use crate::pg::{Pg, Role};
@@ -114,7 +115,8 @@ impl Pg {
     pub(crate) fn leftovers(&self, store: &dyn ObjectRead) -> Leftovers {
         match &self.role {
             Role::Deleting(d) => d.leftovers,
-            _ if self.pg.has_scrub_errors() || self.pg.has_bad_copy(store) => Leftovers::MayBeBad,
+            _ if self.pg.has_scrub_errors() => Leftovers::MayBeBad,
+            _ if may_have_bad_copy(&self.pg.missing, |soid| self.pg.stored_version(store, soid)) => Leftovers::MayBeBad,
             _ => Leftovers::Whole,
         }
     }
@@ -273,12 +275,6 @@ impl PgCopy {
         info
     }
 
-    /// Whether an object is missing because it is bad, and not because of its version.
-    fn has_bad_copy(&self, store: &dyn ObjectRead) -> bool {
-        let mut unknown = self.missing.iter().filter(|(_, item)| item.have.is_zero() && !item.is_delete);
-        unknown.any(|(soid, item)| self.stored_version(store, soid).is_ok_and(|stored| stored >= Some(item.need)))
-    }
-
     /// Whether the map has this OSD in the up or acting set. A copy that is being deleted does not follow these sets.
     pub(crate) fn is_mapped_here(&self) -> bool {
         let mapping = self.map.pg_to_up_acting(self.id.pgid);
@@ -313,5 +309,24 @@ impl PgCopy {
         };
         let rest = objects.iter().position(is_too_many).and_then(|end| objects.drain(end..).next());
         (objects, rest.or(next), bytes)
+    }
+}
+
+/// Whether an object may be missing because it is bad, and not because of its `stored` version.
+fn may_have_bad_copy<E>(missing: &Missing, stored: impl Fn(&HObject) -> Result<Option<EVersion>, E>) -> bool {
+    let mut unknown = missing.iter().filter(|(_, item)| item.have.is_zero() && !item.is_delete);
+    !unknown.all(|(soid, item)| stored(soid).is_ok_and(|version| version < Some(item.need)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_object_may_be_a_bad_copy_unless_it_is_known_to_be_absent_or_older() {
+        let (mut missing, version) = (Missing::default(), |n| Ok(Some(EVersion::new(1, n))));
+        missing.add(&HObject::default(), EVersion::new(1, 5), EVersion::ZERO, false);
+        let found = [Ok(None), version(4), version(5), Err(())].map(|stored| may_have_bad_copy(&missing, |_| stored));
+        assert_eq!(found, [false, false, true, true]);
     }
 }
