@@ -220,10 +220,15 @@ impl Wal {
             let mut found = self.read_batch(self.head, expected)?.map(|b| (self.head, b));
             if found.is_none() && !self.head.is_multiple_of(self.file.ring) {
                 found = match self.read_batch(round_end, expected) {
-                    // What is there is almost always outdated. If not, later batches show it.
-                    Err(_) if self.read_header(round_end).is_err() && self.hides_one_batch_at_most() => None,
-                    batch => batch?.map(|b| (round_end, b)),
-                };
+                    // The disk answers now, but may have been away.
+                    Err(_) if self.hides_one_batch_at_most() => match self.read_batch(round_end, expected) {
+                        // What is there is almost always outdated. If not, later batches show it.
+                        Err(_) if self.read_header(round_end).is_err() => None,
+                        batch => batch?,
+                    },
+                    batch => batch?,
+                }
+                .map(|b| (round_end, b));
             }
             let Some((pos, (header, body))) = found else { break };
             let mut d = Decoder::new(body);
@@ -563,6 +568,8 @@ fn body_hash(body: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
+    use std::ops::Range;
+    use std::sync::atomic::AtomicU64;
 
     use os::{Coll, Transaction, TxOp};
 
@@ -708,6 +715,45 @@ mod tests {
         device.flip_bits(24, 0x40);
         wal.replay(|_, _| Ok(())).unwrap();
         assert_eq!(wal.next_txn(), 3);
+    }
+
+    /// A disk whose reads fail while their numbers are in a range.
+    #[derive(Debug)]
+    struct Away(Arc<SimDevice>, Range<u64>, AtomicU64);
+
+    impl BlockDevice for Away {
+        fn read_at(&self, off: u64, buf: &mut [u8]) -> io::Result<()> {
+            match self.1.contains(&self.2.fetch_add(1, Ordering::Relaxed)) {
+                true => Err(io::Error::from_raw_os_error(libc::EIO)),
+                false => self.0.read_at(off, buf),
+            }
+        }
+
+        fn write_at(&self, _: u64, _: &[u8]) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            unreachable!()
+        }
+
+        fn len(&self) -> u64 {
+            self.0.len()
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            unreachable!()
+        }
+    }
+
+    #[test]
+    fn a_disk_that_is_away_for_a_while_does_not_hide_the_batch_at_the_beginning_of_the_ring() {
+        for away in (0..20).flat_map(|from| (1..20).map(move |reads| from..from + reads)) {
+            let (device, wal) = wrapped(SMALL_RING - 5 * BLOCK, 0);
+            let mark = wal.mark_after(1, 0);
+            let mut wal = Wal::new(Arc::new(Away(device, away.clone(), AtomicU64::new(0))), SMALL_RING, 7, mark);
+            assert!(wal.replay(|_, _| Ok(())).is_err() || wal.next_txn() == 3, "{away:?}");
+        }
     }
 
     #[test]
