@@ -348,12 +348,25 @@ impl Segments {
             let pieces = [Role::Db, Role::Block].into_iter().find_map(|on| self.allocate_on(on, at));
             let pieces = pieces.ok_or_else(no_space)?;
             // Before the segment is in the map, so that a sync which records it has synced these zeros, too.
-            for piece in &pieces {
-                fill_with_zeros(self.device(piece.on), piece.first * BLOCK, piece.blocks * BLOCK)?;
+            let zero =
+                |piece: &Piece| fill_with_zeros(self.device(piece.on), piece.first * BLOCK, piece.blocks * BLOCK);
+            if let Err(e) = pieces.iter().try_for_each(zero) {
+                pieces.iter().for_each(|piece| self.give_back(piece));
+                return Err(e);
             }
             self.write_map().add(pieces);
         }
         Ok(())
+    }
+
+    /// Frees a piece that no superblock lists.
+    fn give_back(&self, piece: &Piece) {
+        if let Some(space) = self.space(piece.on) {
+            space.give_back(piece.first..piece.first + piece.blocks);
+        }
+        if piece.on == Role::Block {
+            self.note_freed(piece.first..piece.first + piece.blocks);
+        }
     }
 
     /// Reads, even beyond the length.
@@ -560,12 +573,7 @@ impl BlockDevice for Segments {
             return Err(error);
         }
         for piece in dropped {
-            if let Some(space) = self.space(piece.on) {
-                space.give_back(piece.first..piece.first + piece.blocks);
-            }
-            if piece.on == Role::Block {
-                self.note_freed(piece.first..piece.first + piece.blocks);
-            }
+            self.give_back(&piece);
         }
         Ok(())
     }
@@ -625,6 +633,16 @@ mod tests {
     }
 
     /// A process that is killed leaves a superblock that is not synced, and a power failure one that is in one place only.
+    #[test]
+    fn a_segment_that_cannot_be_written_is_free_again() {
+        let disk = SimDisk::raw(64 << 20, 1 << 20, &[]);
+        let (kv, free) = disk.raw_metadata();
+        let used = free.lock().used();
+        disk.fail_after(Some(0));
+        assert!(kv.write_at(4 << 20, &[1; 100]).is_err());
+        assert_eq!(free.lock().used(), used);
+    }
+
     #[test]
     fn what_is_synced_after_a_start_does_not_depend_on_a_half_written_superblock() {
         let (at, data) = (4 << 20, [7; 100]);
