@@ -55,7 +55,7 @@ pub struct Queued {
     pub direct: Vec<Phys>,
     /// … and the position in [`DirectWrites`] up to which that must be written first.
     pub data_end: Seq,
-    /// It records blocks as unreadable. If their write-back has failed, the log still has them, and only a sync reports that.
+    /// See [`OldData::Damaged`](crate::stage::OldData::Damaged).
     pub found_damage: bool,
 }
 

@@ -8,6 +8,7 @@
 mod attrs;
 mod changes;
 mod chunks;
+mod damage;
 mod data;
 mod moves;
 mod packed;
@@ -23,6 +24,7 @@ use os::{ApplyError, Coll, OBJECT_SIZE_MAX, Transaction, TxOp};
 use types::{GHObject, KnownCrcs, PoolId, op_flag};
 
 pub use self::changes::Changes;
+pub use self::damage::OldData;
 use self::data::PieceIndex;
 use self::slots::SlotId;
 use crate::chunk_map::{PerChunk, owners_key};
@@ -69,8 +71,7 @@ pub struct Staged {
     pub logged: Vec<Piece>,
     /// Data to be written and synced before the log record.
     pub direct: Vec<Piece>,
-    /// Whether it has needed old data that could not be read.
-    pub found_damage: bool,
+    pub old_data: OldData,
     /// All chunks that it looked at.
     chunks: BTreeMap<(u64, u64), (Chunk, bool)>,
     /// By how much attributes have grown, not counting those that have shrunk.
@@ -156,7 +157,7 @@ pub struct Stage<'a> {
     effort: Effort,
     /// See [`Staged::added_attr_bytes`].
     added_attr_bytes: u64,
-    found_damage: bool,
+    old_data: OldData,
 }
 
 /// Whether a transaction may take space for work that can be left undone.
@@ -200,7 +201,7 @@ impl<'a> Stage<'a> {
             known: &KnownCrcs::NONE,
             effort: Effort::Least,
             added_attr_bytes: 0,
-            found_damage: false,
+            old_data: OldData::Intact,
         };
         let done = match task {
             Task::Apply(txn, packed, known, effort) => {
@@ -215,8 +216,8 @@ impl<'a> Stage<'a> {
             }
             return Err(e);
         }
-        let Self { colls, logged, direct, chunks, added_attr_bytes, found_damage, .. } = stage;
-        Ok(Staged { colls, logged, direct, found_damage, chunks, added_attr_bytes })
+        let Self { colls, logged, direct, chunks, added_attr_bytes, old_data, .. } = stage;
+        Ok(Staged { colls, logged, direct, old_data, chunks, added_attr_bytes })
     }
 
     fn apply_all(&mut self, ops: &'a [TxOp], packed: &PackedWrites) -> Result<()> {

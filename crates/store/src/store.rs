@@ -31,7 +31,7 @@ use crate::reader::Reader;
 use crate::record::{Meta, Record};
 use crate::recover::{Claimed, check_blocks, find_blocks, open_existing, read_colls, recover_with};
 use crate::scratch;
-use crate::stage::{Changes, Effort, Stage, SubmitError, Task};
+use crate::stage::{Changes, Effort, OldData, Stage, SubmitError, Task};
 use crate::state::{FreezePoint, Options, Shared, State, reserve};
 use crate::superblock::{self, Superblock, SuperblockError};
 use crate::tree;
@@ -580,6 +580,10 @@ impl Store {
         let mut state = shared.write_state();
         let state = &mut *state;
         let mut staged = Stage::run(shared, state, changes, task)?;
+        if staged.old_data == OldData::OutOfReach {
+            let why = std::io::Error::from_raw_os_error(libc::EIO);
+            return Err(SubmitError::Failed(self.committer.fail("no data can be read", why)));
+        }
         let meta = changes.encode(state.next_id);
         let meta = match shared.exceeds_half_a_record(meta.len()) {
             true => {
@@ -620,7 +624,7 @@ impl Store {
         // What is queued gets committed, even after a panic.
         state.check();
         // Queued under the lock, so that transactions are logged in the order of their numbers.
-        self.committer.enqueue(token, record, staged.direct, staged.found_damage);
+        self.committer.enqueue(token, record, staged.direct, staged.old_data == OldData::Damaged);
         Ok(())
     }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::{Result, Stage, SubmitError};
 use crate::alloc::{Phys, Run};
 use crate::crc::crc32c;
-use crate::device::read_repeatedly;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, INLINE_SIZE, Onode};
 use crate::pack::Packed;
 use crate::read::{Source, copy_piece};
@@ -223,12 +222,11 @@ impl Stage<'_> {
         }
         self.shared.coldness.note_waits(1);
         // An unreadable block stays so for good, so transient errors get another chance.
-        let read = || {
+        let read = |stage: &mut Self| {
             data.clear();
-            self.shared.read_blocks(std::slice::from_ref(block), Source::Anywhere, &mut data)
+            stage.shared.read_blocks(std::slice::from_ref(block), Source::Anywhere, &mut data)
         };
-        let unreadable = read_repeatedly(read, || self.shared.drop_cached(&[(phys, 1)])).is_err();
-        self.found_damage |= unreadable;
+        let unreadable = self.read_old(&[(phys, 1)], read).is_none();
         data.resize(BLOCK as usize, 0);
         OldBlock { data, unreadable }
     }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use super::data::OldBlock;
 use super::{Effort, Result, Stage};
 use crate::alloc::Run;
-use crate::device::read_repeatedly;
 use crate::extent::Extent;
 use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Onode};
 use crate::pack::{Packed, PackedExtent};
@@ -103,13 +102,10 @@ impl Stage<'_> {
     /// The data of an extent; `None` if it cannot be read.
     fn unpack(&mut self, extent: &Arc<Extent>) -> Option<&[u8]> {
         if self.unpacked.as_ref().is_none_or(|(known, _)| known.place() != extent.place()) {
-            let shared = self.shared;
-            let read = || {
-                let mut data = Vec::new();
-                shared.packer.unpack(extent, &self.stored(extent)?, &mut data).map(|()| data)
-            };
-            let data = read_repeatedly(read, || shared.drop_cached(&extent.runs)).ok();
-            self.found_damage |= data.is_none();
+            let data = self.read_old(&extent.runs, |stage| {
+                let (stored, mut data) = (stage.stored(extent)?, Vec::new());
+                stage.shared.packer.unpack(extent, &stored, &mut data).map(|()| data)
+            });
             self.unpacked = Some((extent.clone(), data));
         }
         self.unpacked.as_ref()?.1.as_deref()

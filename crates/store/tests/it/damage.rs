@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use os::{Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, ReadError, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
-use store::{BlockDevice, OpenError, Options, Store, WalError, fsck_devices};
+use store::{BlockDevice, OpenError, Options, Store, SubmitError, WalError, fsck_devices};
 
 use crate::gen_txn::{Rng, apply_both, contents, first_txn, object, open, options, pg, superblock, txn};
 
@@ -232,24 +232,33 @@ fn a_bad_last_block_is_good_again_when_it_is_written_up_to_the_end_of_its_object
     assert_eq!(read_after(13, write(0, 2000)).unwrap(), vec![9; 2000]);
 }
 
-#[test]
-fn a_block_whose_write_back_has_failed_is_not_made_bad_while_the_log_has_it() {
+fn open_settling_at_once(disk: &SimDisk, compresses: bool) -> Store {
     let (mode, algorithm) = (CompressionMode::Force, Algorithm::Lz4);
     let lz4 = Compression { mode, algorithm, required_ratio: 0.875, min_blob_size: 8192, max_blob_size: 128 << 10 };
-    let (coll, oid, data) = (pg(0), object(0), Bytes::from(vec![7; 16 << 10]));
-    let write = |data: Bytes| TxOp::Write { coll, oid: oid.clone(), off: 0, data, fadvise: 0 };
-    for pools in [vec![], vec![(1, lz4)]] {
+    let options = Options { deferred_bytes: 1, ..options() };
+    disk.block.set_len(superblock().size).unwrap();
+    let store = Store::open_devices(disk.devices(), options, "sim", &superblock()).unwrap();
+    store.set_compression(compresses.then_some((1, lz4)).into_iter().collect());
+    store
+}
+
+fn write_to_pg(data: &[u8]) -> Transaction {
+    let data = Bytes::copy_from_slice(data);
+    Transaction { ops: vec![TxOp::Write { coll: pg(0), oid: object(0), off: 0, data, fadvise: 0 }] }
+}
+
+#[test]
+fn a_block_whose_write_back_has_failed_is_not_made_bad_while_the_log_has_it() {
+    for is_compressed in [false, true] {
         let disk = disk_with(0);
-        let options = Options { deferred_bytes: 1, ..options() };
-        let store = Store::open_devices(disk.devices(), options, "sim", &superblock()).unwrap();
-        store.set_compression(pools.into_iter().collect());
-        store.submit(0, &Transaction { ops: vec![write(data.clone())] }).unwrap();
+        let store = open_settling_at_once(&disk, is_compressed);
+        store.submit(0, &write_to_pg(&[7; 16 << 10])).unwrap();
         store.commit_step().unwrap();
         disk.block.fail_write_back();
-        store.submit(1, &Transaction { ops: vec![write("x".into())] }).unwrap();
+        store.submit(1, &write_to_pg(b"x")).unwrap();
         assert!(store.commit_step().is_err());
         drop(store);
-        assert_eq!(open(&disk).unwrap().read(coll, &oid, 0, u64::MAX).unwrap().unwrap(), data);
+        assert_eq!(open(&disk).unwrap().read(pg(0), &object(0), 0, u64::MAX).unwrap().unwrap(), [7; 16 << 10][..]);
     }
 }
 
@@ -275,6 +284,32 @@ fn a_disk_that_hiccups_twice_makes_no_block_bad() {
     store.submit(10, &Transaction { ops }).unwrap();
     store.commit_step().unwrap();
     assert_eq!(&store.read(COLL, &object(0), 99, 5).unwrap().unwrap()[..], b"\x01new\x01");
+}
+
+#[test]
+fn a_disk_that_is_away_for_a_while_ends_the_store_and_makes_no_block_bad() {
+    for is_compressed in [false, true] {
+        let disk = disk_with(0);
+        let store = open_settling_at_once(&disk, is_compressed);
+        store.submit(0, &write_to_pg(&[7; 16 << 10])).unwrap();
+        store.commit_step().unwrap();
+        disk.block.fail_reads(u32::MAX);
+        assert_matches!(store.submit(1, &write_to_pg(b"x")), Err(SubmitError::Failed(_)));
+        disk.block.fail_reads(0);
+        assert!(store.close().is_err());
+        assert_eq!(open(&disk).unwrap().read(pg(0), &object(0), 0, u64::MAX).unwrap().unwrap(), [7; 16 << 10][..]);
+    }
+}
+
+#[test]
+fn bad_sectors_in_the_label_and_in_data_do_not_end_the_store() {
+    let disk = disk_with(0);
+    let store = open_settling_at_once(&disk, false);
+    store.submit(0, &write_to_pg(&[7; 256 << 10])).unwrap();
+    store.commit_step().unwrap();
+    (0..8).for_each(|page| disk.block.make_page_unreadable(page));
+    store.submit(1, &write_to_pg(b"x")).unwrap();
+    store.commit_step().unwrap();
 }
 
 /// A disk whose reads take until somebody else has submitted a transaction, and then fail.
