@@ -437,17 +437,9 @@ impl Committer {
 
     /// Takes a step of [`crate::kv::KvBase::tidy`], or else moves metadata back to its own device.
     fn tidy(&self) -> Result<bool, String> {
-        let has_worked = self.take_tidying_step()?;
-        // For the next step. Most calls find nothing to do, and should not read the disk.
-        if has_worked {
-            self.check_not_taken_over()?;
-        }
-        Ok(has_worked)
-    }
-
-    fn take_tidying_step(&self) -> Result<bool, String> {
         let base = self.shared.read_state().layers.base.clone();
         if self.shared.compaction.begins(|| self.oldest_frozen().map(|overlay| overlay.last_txn)) {
+            // Other steps follow a checkpoint, which has checked that.
             self.check_not_taken_over()?;
             base.request_compaction();
         }

@@ -311,15 +311,17 @@ impl Wal {
     }
 
     fn read_body(&self, pos: u64, header: &Header, raw: [u8; HEADER]) -> Result<Option<Bytes>, WalError> {
+        Ok(self.read_unverified_body(pos, header)?.filter(|body| is_intact(header, raw, body)))
+    }
+
+    fn read_unverified_body(&self, pos: u64, header: &Header) -> Result<Option<Bytes>, WalError> {
         let at = pos % self.file.ring + HEADER as u64;
         if at + u64::from(header.body_len) > self.file.device.len() {
             return Ok(None);
         }
         let mut body = BytesMut::zeroed(header.body_len as usize);
         self.file.device.read_at(at, &mut body)?;
-        let stored = u32::from_le_bytes(raw[40..44].try_into().expect("4 bytes"));
-        let is_intact = batch_crc(raw, &body) == stored && (header.hash == 0 || header.hash == body_hash(&body));
-        Ok(is_intact.then(|| body.freeze()))
+        Ok(Some(body.freeze()))
     }
 
     /// Searches the rest of the ring for a batch with a later transaction. Even a torn one shows that those before it were synced.
@@ -349,15 +351,14 @@ impl Wal {
 
     /// Whether a batch whose number is too high was logged after the one that is expected next. It could also be that one, or
     /// an earlier one, with a damaged number.
-    fn is_later(&self, pos: u64, header: &Header, mut raw: [u8; HEADER]) -> Result<bool, WalError> {
-        if pos <= self.head {
-            return Ok(self.read_body(pos, header, raw)?.is_some());
-        }
-        if pos != self.head.next_multiple_of(self.file.ring) {
+    fn is_later(&self, pos: u64, header: &Header, raw: [u8; HEADER]) -> Result<bool, WalError> {
+        if pos > self.head && pos != self.head.next_multiple_of(self.file.ring) {
             return Ok(true);
         }
-        raw[24..32].copy_from_slice(&self.next_txn.to_le_bytes());
-        Ok(self.read_body(pos, header, raw)?.is_none())
+        let Some(body) = self.read_unverified_body(pos, header)? else { return Ok(false) };
+        // If the body explains the wrong checksum, there is no reason to doubt the header.
+        let is_torn = header.hash != 0 && header.hash != body_hash(&body);
+        Ok(is_intact(header, raw, &body) || pos > self.head && is_torn)
     }
 
     /// Reads a part of the file; blocks that cannot be read count as zeros. What is behind the last batch is outdated, so a
@@ -555,6 +556,11 @@ fn batch_len(body_len: usize) -> u64 {
     (HEADER as u64 + body_len as u64).next_multiple_of(ALIGN)
 }
 
+fn is_intact(header: &Header, raw: [u8; HEADER], body: &[u8]) -> bool {
+    let stored = u32::from_le_bytes(raw[40..44].try_into().expect("4 bytes"));
+    batch_crc(raw, body) == stored && (header.hash == 0 || header.hash == body_hash(body))
+}
+
 fn batch_crc(mut header: [u8; HEADER], body: &[u8]) -> u32 {
     header[40..44].fill(0);
     crc32c_of(&[&header, body])
@@ -715,6 +721,9 @@ mod tests {
         device.flip_bits(24, 0x40);
         wal.replay(|_, _| Ok(())).unwrap();
         assert_eq!(wal.next_txn(), 3);
+        // This one fits before the end, so that the damaged one is still there at the next start.
+        wal.append(&[&Record::new(Meta::Inline(Bytes::new()), Vec::new())]).unwrap();
+        Wal::new(device, SMALL_RING, 7, wal.mark_after(3, 0)).replay(|_, _| unreachable!()).unwrap();
     }
 
     /// A disk whose reads fail while their numbers are in a range.

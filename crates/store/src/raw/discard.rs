@@ -102,9 +102,10 @@ impl Discards {
         self.lock().age();
     }
 
-    /// Whether a range has been free for long enough.
-    pub fn has_due(&self) -> bool {
-        !self.unsupported.load(Ordering::Relaxed) && !self.lock().due.is_empty()
+    /// Whether [`Self::age`] would change anything.
+    pub fn has_waiting(&self) -> bool {
+        let freed = self.lock();
+        !freed.new.is_empty() || !freed.waiting.is_empty()
     }
 
     /// Discards what is free in one range; `false` if there is nothing to do.

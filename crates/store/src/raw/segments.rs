@@ -185,7 +185,10 @@ impl Segments {
 
     /// See [`Discards::age`].
     pub fn age_discards(&self) {
-        if let Some(discards) = self.discards.get() {
+        // What is free for us may be in use for another process that has taken the disk over.
+        if let Some(discards) = self.discards.get().filter(|discards| discards.has_waiting())
+            && self.check_not_taken_over().is_ok()
+        {
             discards.age();
         }
     }
@@ -198,9 +201,7 @@ impl Segments {
     /// Discards one large range of free space; `false` if there is none.
     pub fn discard(&self) -> bool {
         let (discards, space) = (self.discards.get(), self.space(Role::Block));
-        let Some((discards, space)) = discards.zip(space) else { return false };
-        // What is free for us may be in use for the other process.
-        discards.has_due() && self.check_not_taken_over().is_ok() && discards.run(&*self.block, &space)
+        discards.zip(space).is_some_and(|(discards, space)| discards.run(&*self.block, &space))
     }
 
     fn read_map(&self) -> RwLockReadGuard<'_, Map> {
@@ -632,7 +633,6 @@ mod tests {
         assert!(failures.count() > 3);
     }
 
-    /// A process that is killed leaves a superblock that is not synced, and a power failure one that is in one place only.
     #[test]
     fn a_segment_that_cannot_be_written_is_free_again() {
         let disk = SimDisk::raw(64 << 20, 1 << 20, &[]);
@@ -643,6 +643,7 @@ mod tests {
         assert_eq!(free.lock().used(), used);
     }
 
+    /// A process that is killed leaves a superblock that is not synced, and a power failure one that is in one place only.
     #[test]
     fn what_is_synced_after_a_start_does_not_depend_on_a_half_written_superblock() {
         let (at, data) = (4 << 20, [7; 100]);

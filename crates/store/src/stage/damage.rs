@@ -44,10 +44,10 @@ impl Stage<'_> {
     }
 }
 
-/// Whether several blocks cannot be read, of some that are spread over the device, and none has data. Zeros prove nothing: a
-/// hole is read without the disk. Normally the first one answers, which has the label or the superblock.
+/// Reads a few blocks that are spread over the device, and returns whether several fail and none has data. Zeros prove nothing,
+/// since a hole is read without the disk. Normally the first block is enough, which has the label or the superblock.
 fn is_away(device: &dyn BlockDevice) -> bool {
-    let blocks = once(0).chain(successors(Some(4), |block| Some(block * 8)));
+    let blocks = once(0).chain(successors(Some(32), |block| Some(block * 8)));
     let mut errors = 0;
     for block in blocks.take_while(|block| *block < device.len() / BLOCK) {
         let mut data = Vec::new();

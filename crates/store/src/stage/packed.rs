@@ -15,7 +15,7 @@ use crate::pack::{Packed, PackedExtent};
 use crate::read::{Source, copy_piece};
 use crate::record::Piece;
 
-/// Copies of shared extents, which free nothing, leave this part of the store.
+/// Copying the rest of a shared extent frees nothing, so it must keep one in this many blocks free.
 const KEPT_ONE_IN: u64 = 10;
 
 impl Stage<'_> {

@@ -305,7 +305,7 @@ fn a_disk_that_is_away_for_a_while_ends_the_store_and_makes_no_block_bad() {
 fn bad_sectors_in_the_label_and_in_data_do_not_end_the_store() {
     let disk = disk_with(0);
     let store = open_settling_at_once(&disk, false);
-    store.submit(0, &write_to_pg(&[7; 256 << 10])).unwrap();
+    store.submit(0, &write_to_pg(&[7; 16 << 10])).unwrap();
     store.commit_step().unwrap();
     (0..8).for_each(|page| disk.block.make_page_unreadable(page));
     store.submit(1, &write_to_pg(b"x")).unwrap();
