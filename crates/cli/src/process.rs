@@ -341,12 +341,13 @@ pub(crate) fn last_log_line(dir: &ClusterDir, daemon: &Daemon) -> String {
     }
 }
 
-/// The error with which the log of a daemon ends, if it does, without time and name.
+/// The error with which the log of a daemon ends, if it does: its time, a space, and the text without the name.
 pub(crate) fn last_error(dir: &ClusterDir, daemon: &Daemon) -> Option<String> {
     let line = last_line(&dir.log_file(daemon))?;
-    let error = line.split_once(' ')?.1.strip_prefix("ERROR ")?;
+    let (time, rest) = line.split_once(' ')?;
+    let error = rest.strip_prefix("ERROR ")?;
     let without_name = [": ", " exits: "].iter().find_map(|end| error.strip_prefix(&format!("{daemon}{end}")));
-    Some(without_name.unwrap_or(error).to_owned())
+    Some(format!("{time} {}", without_name.unwrap_or(error)))
 }
 
 fn last_line(log: &Path) -> Option<String> {

@@ -55,13 +55,28 @@ fn a_disk_that_is_only_full_need_not_be_replaced() {
     assert!(said.contains("after you have made room") && !said.contains("replaced its disk"), "{said}");
 }
 
+/// What is said of the OSD whose store has failed if its log ends with this line.
+fn said_with_last_error(recorded: &str, line: &str) -> String {
+    let text = played(&recorded.replace("place: {", &format!(r#"place: {{"last_errors":{{"osd.1":"{line}"}},"#)));
+    text[parts(&text).0.len()..].split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
 #[test]
 fn a_start_that_has_failed_is_not_simply_recommended_again() {
     let recorded = include_str!("../testdata/store-failed.txt").replace("the store failed, no more", "something else");
-    let text = played(&recorded.replace("place: {", r#"place: {"last_errors":{"osd.1":"/dev/sdb is read-only"},"#));
-    let said = text[parts(&text).0.len()..].split_whitespace().collect::<Vec<_>>().join(" ");
+    let said = said_with_last_error(&recorded, "2026-12-23T06:43:38.1Z /dev/sdb is read-only");
     assert!(said.contains("its log ends with an error: /dev/sdb is read-only"), "{said}");
     assert!(said.contains("after you have dealt with"), "{said}");
+}
+
+#[test]
+fn an_error_in_a_log_is_left_out_if_it_is_old_or_known() {
+    let known = "/srv/cluster/osd.1/store: the log cannot be written: Input/output error (os error 5)";
+    for line in ["2026-12-20T06:43:38.1Z long ago", &format!("2026-12-23T06:43:33.1Z the store did not close: {known}")]
+    {
+        let said = said_with_last_error(include_str!("../testdata/store-failed.txt"), line);
+        assert!(!said.contains("its log ends"), "{said}");
+    }
 }
 
 #[test]

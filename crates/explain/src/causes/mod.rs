@@ -184,7 +184,8 @@ fn start_osds(f: &Facts, osds: &[OsdId], then: &str) -> Vec<Advice> {
     let name = |osd: &OsdId| format!("osd.{osd}");
     let is_dead = |daemon: &str| f.processes.get(daemon) == Some(&false);
     let mut local = f.processes.keys().filter(|daemon| daemon.starts_with("osd."));
-    if osds.len() > 1 && osds.iter().all(|osd| is_dead(&name(osd))) && local.all(|daemon| is_dead(daemon)) {
+    let may_start = |osd: &OsdId| is_dead(&name(osd)) && f.last_error(*osd).is_none();
+    if osds.len() > 1 && osds.iter().all(may_start) && local.all(|daemon| is_dead(daemon)) {
         let does = "starts all daemons that are not running";
         return vec![Advice::new(Command::start_all(f), does, safety::start_osd())];
     }

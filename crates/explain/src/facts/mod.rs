@@ -86,6 +86,12 @@ fn log_lines(log: &Value) -> Vec<(u64, String)> {
     lines.filter_map(|l| Some((stamp(&text(l, "stamp"))?, text(l, "message")))).collect()
 }
 
+/// The time with which a line begins, and the rest.
+fn dated(line: &str) -> Option<(u64, String)> {
+    let (time, rest) = line.split_once(' ')?;
+    Some((stamp(time)?, rest.to_owned()))
+}
+
 /// The OSD and the reason, without the advice that follows it.
 fn store_error(line: &str) -> Option<(OsdId, String)> {
     let (osd, why) = line.strip_prefix("osd.")?.split_once(STORE_FAILED)?;
@@ -154,8 +160,8 @@ pub struct Facts {
     pub processes: SortedMap<String, bool>,
     /// Those of them that run, and do not react.
     pub hanging: SortedMap<String, Hang>,
-    /// The errors with which their logs end.
-    pub last_errors: SortedMap<String, String>,
+    /// The errors with which their logs end, and when these happened.
+    pub last_errors: SortedMap<String, (u64, String)>,
     /// What `spirula net test` found last, and when, in seconds since 1970.
     pub network: Vec<BadLink>,
     pub network_tested: u64,
@@ -202,7 +208,7 @@ impl Facts {
                 all.iter().filter_map(|(name, state)| Some((name.clone(), Hang::parse(state.as_str()?)?))).collect();
         }
         let errors = of("place")["last_errors"].as_object().into_iter().flatten();
-        f.last_errors = errors.filter_map(|(name, why)| Some((name.clone(), why.as_str()?.to_owned()))).collect();
+        f.last_errors = errors.filter_map(|(name, line)| Some((name.clone(), dated(line.as_str()?)?))).collect();
         f.network_test(of("net test"));
         f.place = Place::decode(of("place"));
         let blocked = of("osd dump")["blocklist"].as_object().into_iter().flatten();
@@ -314,8 +320,10 @@ impl Facts {
 
     /// The error with which the log of a stopped OSD ends, as after a failed start, unless [`Self::store_error`] has it.
     pub fn last_error(&self, osd: OsdId) -> Option<&str> {
-        let error = self.last_errors.get(&format!("osd.{osd}")).filter(|_| self.is_dead(osd))?;
-        (!error.contains(STORE_FAILED.trim_start_matches(": ")) || self.store_error(osd).is_none()).then_some(error)
+        let (at, error) = self.last_errors.get(&format!("osd.{osd}")).filter(|_| self.is_dead(osd))?;
+        let is_old = self.osds.get(&osd)?.down_stamp.is_some_and(|down_since| at + HANG_SECS < down_since);
+        let is_known = self.store_error(osd).is_some_and(|why| error.contains(why));
+        (!is_old && !is_known).then_some(error)
     }
 
     /// Whether an OSD is down because its store had no space.
