@@ -69,6 +69,9 @@ pub trait Disk {
     /// Sets the size of its caches.
     fn set_cache_bytes(&mut self, _bytes: usize) {}
 
+    /// Says whether the machine's processors are fully used.
+    fn set_short_of_cpu(&mut self, _is_short: bool) {}
+
     /// Begins to compact its metadata.
     fn compact(&mut self) {}
 

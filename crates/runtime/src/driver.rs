@@ -24,7 +24,7 @@ use crate::disk::{BulkRead, Completion, CompletionQueue, Disk};
 use crate::files::FileWatch;
 use crate::group_commit::GroupCommit;
 use crate::listener::Listener;
-use crate::load::{CpuWatch, machine_load};
+use crate::load::{CpuWatch, IdleWatch, machine_load};
 use crate::log::NodeLog;
 use crate::memory_tuner::MemoryTuner;
 use crate::net::Endpoints;
@@ -104,6 +104,7 @@ pub(crate) struct Driver<N, D> {
     is_flush_due: bool,
     group_commit: GroupCommit,
     cpu: CpuWatch,
+    idle: IdleWatch,
     internal_tx: mpsc::UnboundedSender<Internal>,
     internal: Inbox<Internal>,
     /// The store has failed: nothing will be committed any more.
@@ -153,6 +154,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
             is_flush_due: false,
             group_commit: GroupCommit::new(),
             cpu: CpuWatch::new(),
+            idle: IdleWatch::default(),
             internal_tx,
             internal,
             control,
@@ -366,6 +368,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 let bytes = txn.data_len();
                 self.gathered_bytes += bytes;
                 self.group_commit.submitted(self.mono, bytes, self.shell.uncommitted(), || self.cpu.is_busy());
+                if bytes >= store::DIRECT_IO_MIN {
+                    self.disk.set_short_of_cpu(self.idle.is_short_of_cpu(self.mono));
+                }
                 self.disk.submit(token, txn, &known);
             }
             Effect::Compress(pools) => self.disk.set_compression(pools),

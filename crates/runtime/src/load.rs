@@ -1,7 +1,9 @@
 //! The machine's load, and what a thread notices of it.
 
 use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use node::Load;
 
@@ -47,12 +49,68 @@ impl CpuWatch {
     }
 }
 
+/// How often [`IdleWatch`] asks the kernel, which takes a while on a machine with many processors.
+const IDLE_CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// Tells whether the machine's processors are fully used. [`CpuWatch`] cannot: if work comes in bursts, a thread waits for a
+/// processor even though most are idle most of the time.
+#[derive(Debug, Default)]
+pub struct IdleWatch {
+    check_at: Duration,
+    last: Ticks,
+    is_short: bool,
+}
+
+/// The time of all processors since the machine's start.
+#[derive(Debug, Default, Clone, Copy)]
+struct Ticks {
+    all: u64,
+    idle: u64,
+}
+
+impl IdleWatch {
+    /// Whether they were idle for less than a fifth of the time between the last two checks. Always `false` except on Linux.
+    pub fn is_short_of_cpu(&mut self, now: Duration) -> bool {
+        self.check(now, || BufReader::new(File::open("/proc/stat").ok()?).lines().next()?.ok())
+    }
+
+    fn check(&mut self, now: Duration, read: impl FnOnce() -> Option<String>) -> bool {
+        if now >= self.check_at {
+            let ticks = read().and_then(|line| Ticks::parse(&line)).unwrap_or(self.last);
+            // The time of waiting for disks can go back.
+            let (all, idle) = (ticks.all.saturating_sub(self.last.all), ticks.idle.saturating_sub(self.last.idle));
+            *self = Self { check_at: now + IDLE_CHECK_EVERY, last: ticks, is_short: idle < all / 5 };
+        }
+        self.is_short
+    }
+}
+
+impl Ticks {
+    /// Parses the first line of `/proc/stat`. Its last two numbers, for guests, are part of the first two.
+    fn parse(line: &str) -> Option<Self> {
+        let numbers: Vec<u64> = line.split_whitespace().skip(1).take(8).map_while(|word| word.parse().ok()).collect();
+        let [_user, _nice, _system, idle, waiting_for_disks, ..] = numbers[..] else { return None };
+        Some(Self { all: numbers.iter().sum(), idle: idle + waiting_for_disks })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use super::*;
+
+    #[test]
+    fn processors_that_wait_for_disks_count_as_idle() {
+        let mut watch = IdleWatch::default();
+        let mut check = |ms, line: &str| watch.check(Duration::from_millis(ms), || Some(line.to_owned()));
+        assert!(!check(0, "cpu  100 0 100 9000 0 0 0 0 0 0"));
+        assert!(check(250, "cpu  120 0 120 9002 3 0 5 0 0 0"));
+        assert!(check(300, "too early to be read"));
+        assert!(!check(500, "cpu  130 0 130 9004 31 0 5 0 0 0"));
+        assert!(!check(750, "unknown format"));
+    }
 
     #[test]
     fn a_thread_notices_that_others_take_all_processors() {

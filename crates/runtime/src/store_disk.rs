@@ -82,6 +82,12 @@ impl Disk for StoreDisk {
         }
     }
 
+    fn set_short_of_cpu(&mut self, is_short: bool) {
+        if let Some(store) = &self.store {
+            store.set_short_of_cpu(is_short);
+        }
+    }
+
     fn compact(&mut self) {
         if let Some(store) = &self.store {
             store.compact();

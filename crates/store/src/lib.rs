@@ -93,6 +93,7 @@ pub use raw::{
     contents, identify, is_linked, partition_paths, wipe,
 };
 pub use reader::Reader;
+pub use record::DIRECT_IO_MIN;
 pub use repair::{Repaired, repair};
 pub use ring_reads::{ReadRequest, RingReads};
 pub use stage::SubmitError;

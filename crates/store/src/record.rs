@@ -15,7 +15,7 @@ use crate::overlay::Overlay;
 use crate::space::Space;
 
 /// Pieces from this size on are written with direct I/O; a commit would wait longer for smaller ones than with the page cache.
-const LARGE: usize = 512 << 10;
+pub const DIRECT_IO_MIN: usize = 512 << 10;
 
 /// Object data and its final place on the block device. Missing bytes at the end are zeros.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Piece {
         let at = self.phys * BLOCK;
         let full = self.blocks as usize * BLOCK as usize;
         if self.data.len() == full {
-            return match (full >= LARGE, self.cached) {
+            return match (full >= DIRECT_IO_MIN, self.cached) {
                 (true, true) => device.write_cached_at(at, &self.data),
                 (true, false) => device.write_direct_at(at, &self.data),
                 (false, _) => device.write_at(at, &self.data),

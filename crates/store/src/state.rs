@@ -4,7 +4,7 @@
 //! `submit` when it must read metadata or the rest of a block that was not [prefetched](crate::prefetch).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use os::{Coll, ReadError, Statfs};
@@ -216,6 +216,8 @@ pub struct Shared {
     omap_bytes: AtomicU64,
     /// Counts large writes, for [`Self::choose_cached`].
     large_writes: AtomicU32,
+    /// See [`crate::Store::set_short_of_cpu`].
+    pub is_short_of_cpu: AtomicBool,
     /// As last set by [`Self::set_cache_bytes`], or 0.
     cache_bytes: AtomicUsize,
 }
@@ -245,6 +247,7 @@ impl Shared {
             defragmented_bytes: AtomicU64::new(0),
             omap_bytes: AtomicU64::new(0),
             large_writes: AtomicU32::new(0),
+            is_short_of_cpu: AtomicBool::new(false),
             cache_bytes: AtomicUsize::new(0),
         }
     }
@@ -260,12 +263,13 @@ impl Shared {
         self.size.store(size, Ordering::Relaxed);
     }
 
-    /// Whether the current large write goes through the page cache; every third one does. This way a third of the reads
-    /// that soon follow need no disk, which makes reads half as fast again overall. Caching all of it would slow writes
-    /// down by more than that where allocating memory is expensive.
+    /// Whether the current large write goes through the page cache; every third one does, while there is CPU time to spare.
+    /// This way a third of the reads that soon follow need no disk, which makes reads from a slow disk half as fast again.
+    /// Caching all of it would slow writes down by more than that where allocating memory is expensive.
     pub fn choose_cached(&self) -> bool {
         const ONE_IN: u32 = 3;
-        self.large_writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(ONE_IN)
+        !self.is_short_of_cpu.load(Ordering::Relaxed)
+            && self.large_writes.fetch_add(1, Ordering::Relaxed).is_multiple_of(ONE_IN)
     }
 
     /// The maximum size of a log record.

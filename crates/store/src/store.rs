@@ -481,6 +481,12 @@ impl Store {
         self.reader.shared.packer.set(pools);
     }
 
+    /// Says whether the machine's processors are fully used. If so, large writes stay out of the page cache, since filling
+    /// it takes CPU time.
+    pub fn set_short_of_cpu(&self, is_short: bool) {
+        self.reader.shared.is_short_of_cpu.store(is_short, Ordering::Relaxed);
+    }
+
     /// Sets the memory for all caches and the map of used blocks together, in place of those in [`Options`].
     pub fn set_cache_bytes(&self, bytes: usize) {
         self.reader.shared.set_cache_bytes(bytes);
@@ -727,6 +733,16 @@ mod tests {
 
     fn object(n: u32) -> GHObject {
         HObject { oid: n.to_string().as_str().into(), ..HObject::default() }.into()
+    }
+
+    #[test]
+    fn large_writes_stay_out_of_the_page_cache_while_the_processors_are_fully_used() {
+        let store = empty_store().2;
+        let cached = [true, false].map(|is_short| {
+            store.set_short_of_cpu(is_short);
+            (0..9).filter(|_| store.reader.shared.choose_cached()).count()
+        });
+        assert_eq!(cached, [0, 3]);
     }
 
     #[test]
