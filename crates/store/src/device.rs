@@ -30,6 +30,11 @@ use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 /// How often something is read before it counts as damaged.
 const READ_TRIES: usize = 3;
 
+/// Whether a write has failed for lack of space.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Reads until that succeeds, at most [`READ_TRIES`] times. `drop_cached` makes the next attempt go to the disk.
 pub fn read_repeatedly<T, E>(mut read: impl FnMut() -> Result<T, E>, drop_cached: impl Fn()) -> Result<T, E> {
     (1..READ_TRIES).fold(read(), |found, _| {

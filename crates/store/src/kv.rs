@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::bitmap::Bitmap;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, is_full};
 use crate::overlay::Overlay;
 use crate::redb_base::RedbBase;
 use crate::space::Space;
@@ -72,10 +72,7 @@ impl KvError {
     /// `what` failed because of `e`.
     pub(crate) fn io(what: &str, e: &io::Error) -> Self {
         let why = format!("{what}: {e}");
-        match e.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full(why),
-            _ => Self::Db(why),
-        }
+        if is_full(e) { Self::Full(why) } else { Self::Db(why) }
     }
 }
 

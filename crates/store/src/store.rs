@@ -18,7 +18,7 @@ use crate::commit::{Committer, log_bytes};
 use crate::convert::{convert, sync_conversion};
 use crate::data_label;
 use crate::defragment::{MOVES_QUEUED_MAX, Scattered};
-use crate::device::{Access, Devices, Layout};
+use crate::device::{Access, Devices, Layout, is_full};
 use crate::durable;
 use crate::growth::{self, Growth};
 use crate::holes::{self, SpareBlocks};
@@ -225,7 +225,7 @@ impl Store {
         }
         let devices = open_existing(dir, &superblock, Access::Write)?;
         match growth::enlarge_files(dir, &*devices.block, superblock, size) {
-            Err(e) if matches!(e.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            Err(e) if is_full(&e) => {
                 tracing::warn!("{}: the store cannot grow until a later start: {e}", dir.display());
                 Ok(Superblock::read(dir)?.size)
             }

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use crate::alloc::Run;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, is_full};
 use crate::holes::SpareBlocks;
 
 /// What a store needs to know about a file system.
@@ -260,7 +260,6 @@ impl Volume {
     }
 
     fn write(&self, bytes: u64, mut write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
-        let is_full = |e: &io::Error| matches!(e.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let (mut waiting, mut spare_tries) = (None, 0);
         loop {
             match write() {

@@ -34,7 +34,7 @@ pub use disk::partition_paths;
 pub use label::Role;
 pub use newest::CREATED_FILE;
 pub use replay::{share_during_repair, share_during_replay};
-pub use segments::{Segments, claim};
+pub use segments::{NoFreeSegment, Segments, claim};
 pub use space::SharedAllocator;
 
 use crate::alloc::Allocator;

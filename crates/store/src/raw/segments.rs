@@ -117,8 +117,13 @@ fn locked<T>(m: &Mutex<T>) -> MutexGuard<'_, T> {
     m.lock().unwrap_or_else(|p| p.into_inner())
 }
 
+/// No blocks were free for a segment. Unlike a device that refuses a write, that puts nothing in doubt.
+#[derive(Debug, thiserror::Error)]
+#[error("no space is left for metadata")]
+pub struct NoFreeSegment;
+
 fn no_space() -> io::Error {
-    io::Error::new(io::ErrorKind::StorageFull, "no space is left for metadata")
+    io::Error::new(io::ErrorKind::StorageFull, NoFreeSegment)
 }
 
 /// How many blocks a segment should have: 16 MiB, less on small devices, and more on those on which the list of segments

@@ -75,7 +75,7 @@ fn a_map_may_take_the_space_into_which_a_merge_is_about_to_write() {
             store.submit(0, &txn).unwrap();
         }
     });
-    devices.kv = Arc::new(Interrupted { below: devices.kv, before_write });
+    devices.kv = Arc::new(Interrupted { below: devices.kv, before_write, after_failed_write: Box::new(|| ()) });
     let store = Arc::new(Store::open_devices(devices, Options::default(), "sim", &superblock).unwrap());
     set_rows_of(&store, 0..80, 120 << 10);
     store.committer.flush().unwrap();

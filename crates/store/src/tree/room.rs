@@ -2,13 +2,16 @@
 //!
 //! What it replaces is free only after the commit, and that must not fail: the replay of the log would fail, too.
 
+use std::io;
+
 use super::cells::{Blob, CELL, Cells};
 use super::unwritable;
 use super::usage::IMAGE_BYTES_MAX;
 use super::version::Version;
 use super::writer::Writer;
-use crate::device::BlockDevice;
+use crate::device::{BlockDevice, is_full};
 use crate::kv::KvError;
+use crate::raw::NoFreeSegment;
 
 /// With less room, a merge would take what the next checkpoint needs.
 pub const MERGE_MIN: usize = 4 * CELL as usize;
@@ -111,7 +114,15 @@ impl Writer {
         }
     }
 
-    /// Whether the device cannot grow as far as this blob. A thin volume that is full refuses others too, which is a disk error.
+    /// Whether a blob was not written because the device cannot grow as far. A thin volume that is full refuses other blobs
+    /// too, which is a disk error.
+    pub fn is_refusal(&self, error: &io::Error, blob: Blob) -> bool {
+        // The blocks may be free again by now, if a transaction had taken them and was refused itself.
+        let had_no_blocks = error.get_ref().is_some_and(|source| source.is::<NoFreeSegment>());
+        had_no_blocks || is_full(error) && self.is_out_of_reach(blob)
+    }
+
+    /// Whether the device cannot grow as far as this blob.
     pub fn is_out_of_reach(&self, blob: Blob) -> bool {
         let device = self.storage.device();
         device.room_to_grow().is_some_and(|room| blob.end() > reach(device, room))

@@ -395,6 +395,7 @@ pub struct Interrupted {
     pub below: Arc<dyn BlockDevice>,
     /// Gets the end of the write.
     pub before_write: Box<dyn Fn(u64) + Send + Sync>,
+    pub after_failed_write: Box<dyn Fn() + Send + Sync>,
 }
 
 impl std::fmt::Debug for Interrupted {
@@ -410,7 +411,7 @@ impl BlockDevice for Interrupted {
 
     fn write_at(&self, off: u64, data: &[u8]) -> io::Result<()> {
         (self.before_write)(off + data.len() as u64);
-        self.below.write_at(off, data)
+        self.below.write_at(off, data).inspect_err(|_| (self.after_failed_write)())
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -440,6 +441,11 @@ impl BlockDevice for Interrupted {
 
 /// The tree of a raw disk, whose free blocks are all taken just before it first grows by more than so many cells.
 fn losing_space_after(disk: &SimDisk, cells: u64) -> (TreeBase, SharedAllocator) {
+    let (device, free) = device_losing_space_after(disk, cells);
+    (TreeBase::open(Arc::new(device), 10_000).unwrap(), free)
+}
+
+fn device_losing_space_after(disk: &SimDisk, cells: u64) -> (Interrupted, SharedAllocator) {
     let (below, free) = disk.raw_metadata();
     let (len_max, taker, is_taken) = (below.len() + cells * CELL, free.clone(), AtomicBool::new(false));
     let before_write = Box::new(move |end| {
@@ -447,7 +453,7 @@ fn losing_space_after(disk: &SimDisk, cells: u64) -> (TreeBase, SharedAllocator)
             take_all_blocks(&taker);
         }
     });
-    (TreeBase::open(Arc::new(Interrupted { below, before_write }), 10_000).unwrap(), free)
+    (Interrupted { below, before_write, after_failed_write: Box::new(|| ()) }, free)
 }
 
 fn take_all_blocks(free: &SharedAllocator) {
@@ -471,6 +477,23 @@ fn a_checkpoint_does_with_less_if_the_space_is_taken_just_before_it_writes() {
         compact(&base).unwrap();
         assert!(rows(&base) == model, "merge: {is_merge}, {cells} cells");
     }
+}
+
+/// A transaction that is refused for lack of space gives back the blocks that it has taken so far.
+#[test]
+fn a_checkpoint_survives_if_the_space_is_gone_only_while_it_writes() {
+    let disk = SimDisk::raw(64 << 20, 1 << 20, &[]);
+    let (last, model) = before_much_work(&losing_space_after(&disk, 1000).0, true);
+    let ((device, free), (failed, failures)) = (device_losing_space_after(&disk, 25), std::sync::mpsc::channel());
+    let after_failed_write = Box::new(move || {
+        free.lock().set_promised(|_| 0);
+        failed.send(()).unwrap();
+    });
+    let base = TreeBase::open(Arc::new(Interrupted { after_failed_write, ..device }), 10_000).unwrap();
+    base.apply(&last, Mark::first()).unwrap();
+    base.refresh().unwrap();
+    assert_eq!(failures.try_iter().count(), 1);
+    assert!(rows(&base) == model);
 }
 
 fn compact(base: &TreeBase) -> Result<(), KvError> {

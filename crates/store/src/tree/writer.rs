@@ -130,10 +130,10 @@ impl Writer {
         last.resize(rest.len().next_multiple_of(PAGE), 0);
         let mut at = u64::from(blob.cell) * CELL;
         for part in pages.chunks(UNSYNCED_MAX).chain(last.chunks(PAGE)) {
-            let written = self.storage.device().write_at(at, part).map_err(unwritable);
+            let written = self.storage.device().write_at(at, part);
             at += part.len() as u64;
-            self.is_refused = matches!(written, Err(KvError::Full(_))) && self.is_out_of_reach(blob);
-            written?;
+            self.is_refused = written.as_ref().is_err_and(|e| self.is_refusal(e, blob));
+            written.map_err(unwritable)?;
             self.unsynced += part.len();
             if self.unsynced >= UNSYNCED_MAX {
                 self.unsynced = 0;
