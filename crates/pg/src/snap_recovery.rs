@@ -147,7 +147,7 @@ impl PgCopy {
     }
 
     /// Whether a pulled object can be completed with data of its family: a client may have written to the head since the
-    /// pull was requested, and a clone may have turned out to be damaged.
+    /// pull was requested, and any member may have turned out to be damaged.
     pub(crate) fn still_shared(&self, env: &Env, info: &ObjectRecoveryInfo) -> bool {
         // This checks the ranges too, which may come from a wrong size in the snapset.
         if !self.has_clones(env, info) || !self.has_shared_blocks(env, info) {
@@ -156,9 +156,11 @@ impl PgCopy {
         if !info.soid.is_snap() {
             return self.has_old_copies(env, info);
         }
-        let Some(shared) = info.clone_subset.get(&info.soid.head()) else { return true };
-        shared.is_subset_of(&shared_with_head(&self.family(env, &info.soid), info.soid.snap))
-            || self.is_head_unchanged(env, info, shared)
+        let head = info.soid.head();
+        let Some(shared) = info.clone_subset.get(&head) else { return true };
+        self.has_object(env.store, &head)
+            && (shared.is_subset_of(&shared_with_head(&self.family(env, &head), info.soid.snap))
+                || self.is_head_unchanged(env, info, shared))
     }
 
     /// Whether we have the clones whose data a push leaves out.

@@ -262,6 +262,10 @@ impl PgCopy {
     fn build_push(&self, env: &Env, piece: &Piece, parts: Vec<Part>) -> Result<PushOp, ReadError> {
         let Transfer { info, progress: before, .. } = &piece.transfer;
         let (coll, oid) = (self.coll(), GHObject::from(info.soid.clone()));
+        // Its data would count as holes.
+        if env.store.stat(coll, &oid)?.is_none() {
+            return Err(ReadError::Io { coll, oid: oid.into(), off: 0, why: "the object has vanished".to_owned() });
+        }
         let mut after = ObjectRecoveryProgress { first: false, ..before.clone() };
         let mut push = PushOp {
             soid: info.soid.clone(),
