@@ -719,6 +719,10 @@ impl Primary {
             self.scrub_after_read_error(pg, env);
             return self.fail_op(pg, env, op, EIO);
         }
+        // Other snapshots probably have the same bad block.
+        if !pg.family(env, soid).clones.is_empty() {
+            self.scrub_after_read_error(pg, env);
+        }
         self.wait_for_object(pg, env, op, soid.clone());
     }
 

@@ -41,7 +41,10 @@ impl Primary {
         need: EVersion,
         reuse: Reuse,
     ) -> bool {
-        let sources = self.missing_loc.best_locations(soid, pg.whoami);
+        let mut sources = self.missing_loc.best_locations(soid, pg.whoami);
+        if !sources.iter().all(|osd| self.scrub.doubts(*osd)) {
+            sources.retain(|osd| !self.scrub.doubts(*osd));
+        }
         // Spread the load over the sources, deterministically.
         let Some(from) = sources.get(soid.hash as usize % sources.len().max(1)).copied() else { return false };
         let whole = ObjectRecoveryInfo {
@@ -93,7 +96,7 @@ impl Primary {
         if !pg.is_stale(from, m.map_epoch) && self.is_active() {
             self.recovery.awaited.note_progress(Direction::Pull, env.now.mono);
             for push in m.pushes {
-                match self.recovery.is_salvaging(&push.soid) {
+                match self.recovery.is_salvaging(&push.soid) || self.salvage_expects(from, &push) {
                     true => self.salvage_answered(env, from, push),
                     false => self.pull_answered(pg, env, from, push),
                 }

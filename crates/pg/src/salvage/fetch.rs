@@ -24,6 +24,12 @@ impl Primary {
         Attempt { reader, need, asked: self.osds_with_pg(pg).collect(), ..Attempt::default() }
     }
 
+    /// Whether this answers the current request of a salvage, which may be for the neighbour of its object.
+    pub(crate) fn salvage_expects(&self, from: OsdId, answer: &PushOp) -> bool {
+        let attempt = self.salvage.as_ref().and_then(|salvage| salvage.attempt.as_ref());
+        attempt.is_some_and(|attempt| attempt.reader.expects(from, answer))
+    }
+
     /// An OSD, perhaps this one, has sent or refused a piece of the object that is being salvaged.
     pub(crate) fn salvage_answered(&mut self, env: &Env, from: OsdId, answer: PushOp) {
         let Some(attempt) = self.salvage.as_mut().and_then(|salvage| salvage.attempt.as_mut()) else { return };

@@ -45,6 +45,8 @@ pub(crate) struct Salvage {
     has_lock: bool,
     /// Its members that are left; the last is the current one.
     members: Vec<HObject>,
+    /// Our copy of its head may be out of date, and so must not be written.
+    doubts_head: bool,
     attempt: Option<Attempt>,
     /// The member before, if it has been replaced but has no new version yet.
     replaced: Option<HObject>,
@@ -231,7 +233,7 @@ impl Primary {
         match &mut salvage.attempt {
             Some(attempt) if self.recovery.is_salvaging(soid) => self
                 .fetch_next(pg, env, attempt, salvage.progress_at)
-                .unwrap_or_else(|| self.replace_by_salvaged(pg, env, attempt, salvage.may_zero)),
+                .unwrap_or_else(|| self.replace_by_salvaged(pg, env, attempt, salvage.may_zero, salvage.doubts_head)),
             _ if self.recovery.objects().any(|other| other.is_same_family(soid)) => Step::Wait,
             _ if self.missing_loc.needs(soid).is_some_and(|item| item.is_delete) => Step::Done(Outcome::Intact),
             attempt => {
@@ -255,13 +257,18 @@ impl Primary {
         if let Some(info) = attempt.as_ref().and_then(|attempt| attempt.reader.info()).filter(|_| soid.is_head()) {
             salvage.members.extend(info.ss.clones.iter().map(|snap| head.with_snap(*snap)));
         }
+        let is_replaced = matches!(outcome, Outcome::Restored | Outcome::Zeroed(_));
         if soid.is_head() {
+            let is_current = attempt.is_some_and(|attempt| attempt.reader.is_current_on(pg.whoami));
+            let is_sound = is_current && !self.scrub.has_left_damaged(head);
+            // If we lack it, it is recovered before a clone is replaced.
+            salvage.doubts_head = !is_sound && !is_replaced && !pg.missing.contains(head);
             // A head that was given up does not list the clones that were made since.
             salvage.members.extend(self.missing_loc.clones_of(head).map(|(clone, _)| clone.clone()));
             salvage.members.sort();
             salvage.members.dedup();
         }
-        salvage.replaced = matches!(outcome, Outcome::Restored | Outcome::Zeroed(_)).then_some(soid);
+        salvage.replaced = is_replaced.then_some(soid);
     }
 
     fn end_family(&mut self, pg: &mut PgCopy, salvage: &mut Salvage, head: &HObject) {

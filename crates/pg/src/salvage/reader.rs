@@ -132,6 +132,11 @@ impl Reader {
         newest.filter(is_readable).map(|source| (source.osd, source.version))
     }
 
+    /// Whether an OSD has the object, and no member has a newer copy or one with other metadata.
+    pub fn is_current_on(&self, osd: OsdId) -> bool {
+        self.conflict.is_none() && self.whole_copies().any(|holder| holder == osd)
+    }
+
     fn whole_copies(&self) -> impl Iterator<Item = OsdId> {
         self.holders.iter().filter(|source| source.shared.is_none()).map(|source| source.osd)
     }
@@ -150,7 +155,14 @@ impl Reader {
                 return true;
             }
             None if info.size == self.info.size => (),
-            Some(shared) if !is_first => shared.intersection_of(&copy_subset),
+            Some(shared) if !is_first => {
+                shared.intersection_of(&copy_subset);
+                // An interrupted salvage may have put zeros into this copy of the head, which only its own snapset tells.
+                if self.soid.is_snap() && info.soid.is_head() {
+                    let Some(overlap) = info.ss.clone_overlap.get(&self.soid.snap) else { return false };
+                    shared.intersection_of(overlap);
+                }
+            }
             _ => return false,
         }
         self.holders.push(source);

@@ -31,6 +31,7 @@ impl Primary {
         env: &mut Env,
         attempt: &mut Attempt,
         may_zero: bool,
+        doubts_head: bool,
     ) -> Step {
         let (reader, soid) = (&attempt.reader, attempt.reader.soid());
         if self.osds_with_pg(pg).any(|osd| !attempt.asked.contains(&osd)) {
@@ -60,7 +61,7 @@ impl Primary {
         if let Some(step) = self.recover_head_of(pg, env, soid) {
             return step;
         }
-        if has_zeros && let Some(step) = self.unshare_salvaged(pg, env, soid, &reader.lost) {
+        if has_zeros && let Some(step) = self.unshare_salvaged(pg, env, soid, &reader.lost, doubts_head) {
             return step;
         }
         pg.move_into_place(env, info.clone(), attempt.need, &reader.lost);
@@ -98,7 +99,14 @@ impl Primary {
     }
 
     /// Step 1. `None` when it is done.
-    fn unshare_salvaged(&mut self, pg: &mut PgCopy, env: &mut Env, soid: &HObject, lost: &IntervalSet) -> Option<Step> {
+    fn unshare_salvaged(
+        &mut self,
+        pg: &mut PgCopy,
+        env: &mut Env,
+        soid: &HObject,
+        lost: &IntervalSet,
+        doubts_head: bool,
+    ) -> Option<Step> {
         let head = soid.head();
         // Transfers that have begun rely on the old overlaps.
         if self.recovery.objects().any(|other| other != soid && other.is_same_family(soid)) {
@@ -109,6 +117,9 @@ impl Primary {
         let mut family = Arc::unwrap_or_clone(pg.family(env, soid));
         if soid.is_head() || !unshare(&mut family, soid.snap, lost) {
             return None;
+        }
+        if doubts_head {
+            return Some(Step::failed(format!("its head has bad copies: run `ceph pg repair {}` first", pg.id.pgid)));
         }
         match self.write_for_salvage(pg, env, soid, |op_env| ops::record_snapset(op_env, &head, family)) {
             Ok(is_written) => is_written.then_some(Step::Wait),

@@ -34,7 +34,7 @@ impl Primary {
             sources.extend(self.osds_with_pg(pg).map(|osd| Source { osd, soid: soid.clone(), version, shared: None }));
         }
         sources.extend(self.osds_with_pg(pg).filter_map(|osd| self.older_copy(pg, osd, soid, need)));
-        sources.extend(newer_neighbour(pg, env, soid));
+        sources.extend(self.newer_neighbours(pg, env, soid).into_iter().flatten());
         let any_version = |osd| Source { osd, soid: soid.clone(), version: EVersion::ZERO, shared: None };
         sources.extend(pg.actingset().into_iter().map(any_version));
         sources
@@ -47,16 +47,20 @@ impl Primary {
         shared.subtract(&changed_ranges(&pg.log, (soid, version), (soid, need))?);
         Some(Source { osd, soid: soid.clone(), version, shared: Some(shared) })
     }
-}
 
-/// Our copy of the member that follows a clone. It has had its turn, and does not share the zeros that it may have got.
-fn newer_neighbour(pg: &PgCopy, env: &Env, clone: &HObject) -> Option<Source> {
-    let family = pg.family(env, clone);
-    let shared = Some(IntervalSet::clone(family.clone_overlap.get(&clone.snap)?));
-    let soid = next_member(&family, clone);
-    let version = pg.stored_version(env.store, &soid).ok()??;
-    let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());
-    is_current.then_some(Source { osd: pg.whoami, soid, version, shared })
+    /// The copies of the head or clone that follows a clone. It has had its turn, and does not share the zeros that it may have
+    /// got. But if one copy of it is intact, the others have been left as they are.
+    fn newer_neighbours(&self, pg: &PgCopy, env: &Env, clone: &HObject) -> Option<impl Iterator<Item = Source>> {
+        let family = pg.family(env, clone);
+        let shared = Some(IntervalSet::clone(family.clone_overlap.get(&clone.snap)?));
+        let soid = next_member(&family, clone);
+        let version = pg.stored_version(env.store, &soid).ok()??;
+        let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());
+        let mut osds: Vec<OsdId> = pg.actingset().into_iter().collect();
+        osds.sort_by_key(|osd| (self.scrub.doubts(*osd), *osd != pg.whoami));
+        let source = move |osd| Source { osd, soid: soid.clone(), version, shared: shared.clone() };
+        is_current.then(|| osds.into_iter().map(source))
+    }
 }
 
 fn next_member(family: &SnapSet, clone: &HObject) -> HObject {

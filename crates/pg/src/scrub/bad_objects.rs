@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sorted::SortedMap;
-use types::{HObject, OsdId};
+use types::{HObject, OsdId, shard_error};
 
 use super::compare::Finding;
 use super::later_writes::LaterWrites;
@@ -27,6 +27,8 @@ pub(super) struct BadObjects {
     /// The heads of undecided clones that need a repair. Choosing a clone writes its head, and the info of a bad copy on the
     /// primary would then make the good ones look bad.
     pub damaged_heads: BTreeSet<HObject>,
+    /// The OSDs with a copy that can be read, but is wrong.
+    pub osds_with_wrong_copies: BTreeSet<OsdId>,
     /// For the objects in `repairs` and `undecided`.
     pub later_writes: LaterWrites,
 }
@@ -39,6 +41,7 @@ impl BadObjects {
         for finding in chunk {
             self.count += 1;
             self.with_bad_snapset += usize::from(bad_snapsets.contains(&finding.soid));
+            self.osds_with_wrong_copies.extend(wrong_copies(&finding));
             match finding.verdict {
                 Verdict::Undecided(why) => {
                     *self.unrepairable.entry(why).or_default() += 1;
@@ -63,4 +66,12 @@ impl BadObjects {
             }
         }
     }
+}
+
+/// The bad copies that would be sent if they were asked for.
+fn wrong_copies(finding: &Finding) -> impl Iterator<Item = OsdId> {
+    let bad = if let Verdict::Replace { bad, .. } = &finding.verdict { &bad[..] } else { &[] };
+    let is_readable = |errors| errors & (shard_error::READ_ERROR | shard_error::MISSING) == 0;
+    let readable = finding.report.shards.iter().filter(move |(_, shard)| is_readable(shard.errors));
+    readable.map(|(at, _)| at.osd).filter(|osd| bad.contains(osd))
 }

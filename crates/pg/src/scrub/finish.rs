@@ -41,7 +41,9 @@ impl Primary {
         }
         if kind.deep {
             self.scrub.suspects.clear();
+            self.scrub.osds_with_wrong_copies.clear();
         }
+        self.scrub.osds_with_wrong_copies.append(&mut found.objects.osds_with_wrong_copies);
         self.scrub.undecided = std::mem::take(&mut found.objects.undecided);
         self.scrub.later_writes = std::mem::take(&mut found.objects.later_writes);
         self.scrub.damaged_heads = std::mem::take(&mut found.objects.damaged_heads);

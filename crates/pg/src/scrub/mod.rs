@@ -159,6 +159,8 @@ pub(crate) struct Scrub {
     undecided: Vec<Finding>,
     /// The heads of undecided clones that have bad copies themselves, which the last scrub did not repair.
     damaged_heads: BTreeSet<HObject>,
+    /// The OSDs on which a readable but wrong copy has been found, by the last deep scrub or since.
+    osds_with_wrong_copies: BTreeSet<OsdId>,
     /// The heads whose snapsets are wrong on all copies, after a repair.
     bad_snapsets: BTreeSet<HObject>,
     pub repairs: Repairs,
@@ -223,6 +225,18 @@ impl Scrub {
     /// Whether writes to this object and its clones must wait.
     pub fn blocks(&self, head: &HObject) -> bool {
         self.run.as_ref().is_some_and(|r| r.blocks(head))
+    }
+
+    /// Whether a scrub has found a copy on this OSD that can be read, but is wrong. Others are then better sources, for any object:
+    /// a list of the wrong copies could be as long as the PG, and would lack the clones that were made of them since.
+    pub fn doubts(&self, osd: OsdId) -> bool {
+        self.osds_with_wrong_copies.contains(&osd)
+            || self.run.as_ref().is_some_and(|run| run.found.objects.osds_with_wrong_copies.contains(&osd))
+    }
+
+    /// Whether the last scrub has found bad copies of a head whose clones it could not repair, and has left them.
+    pub fn has_left_damaged(&self, head: &HObject) -> bool {
+        self.damaged_heads.contains(head)
     }
 
     /// The objects of which a repair or the last scrub has found no readable copy.
