@@ -1,6 +1,7 @@
 //! Scenarios in which objects have bad blocks in all of their copies, and an operator salvages them during faults.
 //!
-//! Each block that one remaining copy could read must survive, in the head and in every snapshot. The others may become zeros.
+//! Each block that one remaining copy could read must survive, in the head and in every snapshot, also if only a newer
+//! snapshot or the head had it in common with them. The others may become zeros.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,6 +38,8 @@ struct Scenario<'a> {
     data: BTreeMap<View, Vec<u8>>,
     /// The fragile blocks that are good in some copy.
     good: BTreeSet<(View, usize)>,
+    /// The block of an object that was overwritten after a snapshot and before the next.
+    overwritten: BTreeMap<View, usize>,
     /// Writes whose replies have not been checked.
     writes: Vec<u64>,
     /// Whether clients write to the damaged objects. The log is then long, because a copy that has missed a write helps only
@@ -55,7 +58,16 @@ pub fn run(seed: u64, trace: Trace, show: &mut dyn FnMut(&Trace)) -> Summary {
     c.create_pool_as(&PoolPlan { size, min_size: 1, pg_num: *rng.pick(&[1, 2]) });
     c.wait_clean();
     let pool = c.work.borrow().pools[0];
-    let mut s = Scenario { c, rng, pool, data: [].into(), good: [].into(), writes: Vec::new(), is_busy };
+    let mut s = Scenario {
+        c,
+        rng,
+        pool,
+        data: [].into(),
+        good: [].into(),
+        overwritten: [].into(),
+        writes: Vec::new(),
+        is_busy,
+    };
     s.fill();
     s.damage(size);
     s.c.load(true);
@@ -100,6 +112,7 @@ impl Scenario<'_> {
                 if self.rng.percent(70) {
                     let block = self.rng.below(BLOCKS as u64 - 1) as usize;
                     self.write(name, block);
+                    self.overwritten.insert((name, snap), block);
                 }
             }
             self.check_writes();
@@ -137,6 +150,14 @@ impl Scenario<'_> {
         }
         for host in self.c.osds.clone() {
             NAMES.into_iter().for_each(|name| self.damage_family(host, name));
+        }
+        for (&newer, &older) in self.data.keys().rev().zip(self.data.keys().rev().skip(1)) {
+            let is_shared = |block: &usize| older.0 == newer.0 && self.overwritten.get(&older) != Some(block);
+            for block in FRAGILE.into_iter().filter(is_shared) {
+                if self.good.contains(&(newer, block)) {
+                    self.good.insert((older, block));
+                }
+            }
         }
         self.c.start_all();
         if self.rng.percent(40) {

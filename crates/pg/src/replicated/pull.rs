@@ -42,9 +42,8 @@ impl Primary {
         reuse: Reuse,
     ) -> bool {
         let mut sources = self.missing_loc.best_locations(soid, pg.whoami);
-        if !sources.iter().all(|osd| self.scrub.doubts(*osd)) {
-            sources.retain(|osd| !self.scrub.doubts(*osd));
-        }
+        let least_doubt = sources.iter().map(|osd| self.scrub.doubt(soid, *osd)).min();
+        sources.retain(|osd| Some(self.scrub.doubt(soid, *osd)) == least_doubt);
         // Spread the load over the sources, deterministically.
         let Some(from) = sources.get(soid.hash as usize % sources.len().max(1)).copied() else { return false };
         let whole = ObjectRecoveryInfo {

@@ -27,7 +27,11 @@ impl Primary {
     /// Whether this answers the current request of a salvage, which may be for the neighbour of its object.
     pub(crate) fn salvage_expects(&self, from: OsdId, answer: &PushOp) -> bool {
         let attempt = self.salvage.as_ref().and_then(|salvage| salvage.attempt.as_ref());
-        attempt.is_some_and(|attempt| attempt.reader.expects(from, answer))
+        let is_asked = |(osd, pull): (OsdId, PullOp)| (osd, &pull.soid) == (from, &answer.soid);
+        attempt.is_some_and(|Attempt { reader, .. }| match is_refusal_of_older_version(answer) {
+            true => reader.request().is_some_and(is_asked),
+            false => reader.expects(from, answer),
+        })
     }
 
     /// An OSD, perhaps this one, has sent or refused a piece of the object that is being salvaged.
@@ -35,7 +39,7 @@ impl Primary {
         let Some(attempt) = self.salvage.as_mut().and_then(|salvage| salvage.attempt.as_mut()) else { return };
         if attempt.reader.expects(from, &answer) {
             attempt.answer = Some(answer);
-        } else if answer.recovery_info.soid != answer.soid {
+        } else if is_refusal_of_older_version(&answer) {
             attempt.older_osd = Some(from);
         }
         self.wake_salvage(env.now);
@@ -71,6 +75,11 @@ impl Primary {
         }
         Some(if attempt.answer.is_some() { Step::Continue } else { Step::Wait })
     }
+}
+
+/// Such a refusal does not say what was asked for.
+fn is_refusal_of_older_version(answer: &PushOp) -> bool {
+    answer.recovery_info.soid != answer.soid
 }
 
 /// Returns the answer if it is there at once.

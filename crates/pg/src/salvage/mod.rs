@@ -26,6 +26,7 @@ use crate::env::Env;
 use crate::object::Lock;
 use crate::pg::Pg;
 use crate::primary::Primary;
+use crate::scrub::Doubt;
 
 /// How often a salvage checks whether what it waits for has happened.
 const POLL: Duration = Duration::from_millis(100);
@@ -45,7 +46,7 @@ pub(crate) struct Salvage {
     has_lock: bool,
     /// Its members that are left; the last is the current one.
     members: Vec<HObject>,
-    /// Our copy of its head may be out of date, and so must not be written.
+    /// Our copy of its head may be out of date or wrong, and so must not be written.
     doubts_head: bool,
     attempt: Option<Attempt>,
     /// The member before, if it has been replaced but has no new version yet.
@@ -260,7 +261,7 @@ impl Primary {
         let is_replaced = matches!(outcome, Outcome::Restored | Outcome::Zeroed(_));
         if soid.is_head() {
             let is_current = attempt.is_some_and(|attempt| attempt.reader.is_current_on(pg.whoami));
-            let is_sound = is_current && !self.scrub.has_left_damaged(head);
+            let is_sound = is_current && self.scrub.doubt(head, pg.whoami) != Doubt::Wrong;
             // If we lack it, it is recovered before a clone is replaced.
             salvage.doubts_head = !is_sound && !is_replaced && !pg.missing.contains(head);
             // A head that was given up does not list the clones that were made since.

@@ -38,6 +38,8 @@ pub(super) struct Reader {
     failed: SortedSet<OsdId>,
     /// A member whose copy is not older, but cannot be combined with the others.
     conflict: Option<OsdId>,
+    /// A member has a newer copy than the holders.
+    is_outdated: bool,
 }
 
 impl Reader {
@@ -88,6 +90,7 @@ impl Reader {
         if let Some(source) = self.unasked.pop_front() {
             if source.version.is_zero() {
                 let differs = answer.version >= self.info.version && !self.whole_copies().any(|osd| osd == source.osd);
+                self.is_outdated |= answer.version > self.info.version;
                 self.conflict = self.conflict.or(differs.then_some(source.osd));
                 return false;
             }
@@ -132,9 +135,9 @@ impl Reader {
         newest.filter(is_readable).map(|source| (source.osd, source.version))
     }
 
-    /// Whether an OSD has the object, and no member has a newer copy or one with other metadata.
+    /// Whether an OSD has the object, and all members have said that they have no newer one.
     pub fn is_current_on(&self, osd: OsdId) -> bool {
-        self.conflict.is_none() && self.whole_copies().any(|holder| holder == osd)
+        self.unasked.is_empty() && !self.is_outdated && self.whole_copies().any(|holder| holder == osd)
     }
 
     fn whole_copies(&self) -> impl Iterator<Item = OsdId> {

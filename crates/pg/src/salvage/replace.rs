@@ -119,7 +119,10 @@ impl Primary {
             return None;
         }
         if doubts_head {
-            return Some(Step::failed(format!("its head has bad copies: run `ceph pg repair {}` first", pg.id.pgid)));
+            return Some(Step::failed(format!(
+                "the primary's copy of its head may be wrong: run `ceph pg repair {}` first",
+                pg.id.pgid
+            )));
         }
         match self.write_for_salvage(pg, env, soid, |op_env| ops::record_snapset(op_env, &head, family)) {
             Ok(is_written) => is_written.then_some(Step::Wait),

@@ -57,7 +57,7 @@ impl Primary {
         let version = pg.stored_version(env.store, &soid).ok()??;
         let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());
         let mut osds: Vec<OsdId> = pg.actingset().into_iter().collect();
-        osds.sort_by_key(|osd| (self.scrub.doubts(*osd), *osd != pg.whoami));
+        osds.sort_by_key(|osd| (self.scrub.doubt(&soid, *osd), *osd != pg.whoami));
         let source = move |osd| Source { osd, soid: soid.clone(), version, shared: shared.clone() };
         is_current.then(|| osds.into_iter().map(source))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sorted::SortedMap;
-use types::{HObject, OsdId, shard_error};
+use types::{HObject, OsdId};
 
 use super::compare::Finding;
 use super::later_writes::LaterWrites;
@@ -41,7 +41,7 @@ impl BadObjects {
         for finding in chunk {
             self.count += 1;
             self.with_bad_snapset += usize::from(bad_snapsets.contains(&finding.soid));
-            self.osds_with_wrong_copies.extend(wrong_copies(&finding));
+            self.osds_with_wrong_copies.extend(finding.wrong_copies());
             match finding.verdict {
                 Verdict::Undecided(why) => {
                     *self.unrepairable.entry(why).or_default() += 1;
@@ -66,12 +66,4 @@ impl BadObjects {
             }
         }
     }
-}
-
-/// The bad copies that would be sent if they were asked for.
-fn wrong_copies(finding: &Finding) -> impl Iterator<Item = OsdId> {
-    let bad = if let Verdict::Replace { bad, .. } = &finding.verdict { &bad[..] } else { &[] };
-    let is_readable = |errors| errors & (shard_error::READ_ERROR | shard_error::MISSING) == 0;
-    let readable = finding.report.shards.iter().filter(move |(_, shard)| is_readable(shard.errors));
-    readable.map(|(at, _)| at.osd).filter(|osd| bad.contains(osd))
 }

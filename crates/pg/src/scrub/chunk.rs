@@ -134,6 +134,7 @@ impl Findings {
                 self.inconsistent += usize::from(finding.bad > finding.missing);
                 messages.append(&mut finding.messages);
                 results.add_object(&finding.report, &mut env.scrubs.finding_bytes);
+                results.add_wrong_copies(soid, finding.wrong_copies().collect());
                 found.push(finding);
             }
         }

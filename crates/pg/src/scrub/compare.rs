@@ -30,6 +30,15 @@ pub(crate) struct Finding {
     pub messages: Vec<String>,
 }
 
+impl Finding {
+    /// The members whose copies are bad, but would be sent without an error.
+    pub fn wrong_copies(&self) -> impl Iterator<Item = OsdId> {
+        let bad = if let Verdict::Replace { bad, .. } = &self.verdict { &bad[..] } else { &[] };
+        let readable = self.report.shards.iter().filter(|(_, s)| s.errors & (se::READ_ERROR | se::MISSING) == 0);
+        readable.map(|(at, _)| at.osd).filter(|osd| bad.contains(osd))
+    }
+}
+
 /// The result of comparing the copies of one object.
 #[derive(Debug)]
 pub(crate) struct Compared {

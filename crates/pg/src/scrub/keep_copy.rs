@@ -54,7 +54,7 @@ impl Primary {
             let text = format!("several undecided objects are called '{name}': give the full name, such as '{head}'");
             return Err((EINVAL, text));
         }
-        if self.scrub.has_left_damaged(&head) {
+        if self.scrub.damaged_heads.contains(&head) {
             return Err((
                 EBUSY,
                 format!("the head of '{name}' has bad copies, too: run `ceph pg repair {pgid}` first"),

@@ -144,6 +144,15 @@ impl Kind {
     }
 }
 
+/// Whether a copy would be sent without an error although it is wrong. The best source of an object comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Doubt {
+    None,
+    /// Its OSD has such copies. The findings may not list all, and lack the clones that were made of them since.
+    Possible,
+    Wrong,
+}
+
 /// The scrubs of a PG in an interval, on its primary.
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
@@ -227,16 +236,16 @@ impl Scrub {
         self.run.as_ref().is_some_and(|r| r.blocks(head))
     }
 
-    /// Whether a scrub has found a copy on this OSD that can be read, but is wrong. Others are then better sources, for any object:
-    /// a list of the wrong copies could be as long as the PG, and would lack the clones that were made of them since.
-    pub fn doubts(&self, osd: OsdId) -> bool {
-        self.osds_with_wrong_copies.contains(&osd)
-            || self.run.as_ref().is_some_and(|run| run.found.objects.osds_with_wrong_copies.contains(&osd))
-    }
-
-    /// Whether the last scrub has found bad copies of a head whose clones it could not repair, and has left them.
-    pub fn has_left_damaged(&self, head: &HObject) -> bool {
-        self.damaged_heads.contains(head)
+    /// What scrubs have found that speaks against an OSD's copy of an object.
+    pub fn doubt(&self, soid: &HObject, osd: OsdId) -> Doubt {
+        let is_in_run = || self.run.as_ref().is_some_and(|run| run.found.objects.osds_with_wrong_copies.contains(&osd));
+        if !self.osds_with_wrong_copies.contains(&osd) && !is_in_run() {
+            Doubt::None
+        } else if self.results.as_ref().is_some_and(|results| results.lists_as_wrong(soid, osd)) {
+            Doubt::Wrong
+        } else {
+            Doubt::Possible
+        }
     }
 
     /// The objects of which a repair or the last scrub has found no readable copy.

@@ -1,7 +1,7 @@
 //! The findings of the last scrub, for clients (`SCRUBLS`; Ceph: `Scrub::Store`). As in Ceph, they are discarded when the
 //! interval ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -9,8 +9,8 @@ use denc::{Encode, to_bytes};
 use sorted::SortedMap;
 use types::errno::{EAGAIN, EINVAL, ENOENT};
 use types::{
-    Epoch, HObject, InconsistentObject, InconsistentSnapset, SNAP_HEAD, ScrubLsArg, ScrubLsResult, ScrubObjectId,
-    object_error, shard_error,
+    Epoch, HObject, InconsistentObject, InconsistentSnapset, OsdId, SNAP_HEAD, ScrubLsArg, ScrubLsResult,
+    ScrubObjectId, object_error, shard_error,
 };
 
 use crate::object::SS_ATTR;
@@ -30,6 +30,8 @@ type Key = (String, Vec<u8>);
 pub struct Results {
     objects: List,
     snapsets: List,
+    /// For the listed objects, the OSDs whose copies can be read, but are wrong.
+    wrong_copies: BTreeMap<Key, Vec<OsdId>>,
     /// The heads, listed or not, of which more may be wrong than data or omap.
     doubtful_heads: BTreeSet<Key>,
     /// There are more of them than [`FINDINGS_MAX`].
@@ -94,6 +96,17 @@ impl Results {
         }
     }
 
+    /// Records the wrong copies of the object that was added last.
+    pub fn add_wrong_copies(&mut self, soid: &HObject, osds: Vec<OsdId>) {
+        if !self.objects.is_truncated && !osds.is_empty() {
+            self.wrong_copies.insert(key(&soid.into()), osds);
+        }
+    }
+
+    pub fn lists_as_wrong(&self, soid: &HObject, osd: OsdId) -> bool {
+        self.wrong_copies.get(&key(&soid.into())).is_some_and(|osds| osds.contains(&osd))
+    }
+
     pub fn add_snapset(&mut self, found: &InconsistentSnapset, osd_bytes: &mut usize) {
         self.snapsets.add(&found.object, found, osd_bytes);
         self.doubt(&found.object);
@@ -119,6 +132,7 @@ impl Results {
         let key = key(&soid.into());
         self.objects.remove(&key);
         self.snapsets.remove(&key);
+        self.wrong_copies.remove(&key);
         self.doubtful_heads.remove(&key);
     }
 
