@@ -95,7 +95,9 @@ impl Attempt {
     fn take_answer(&mut self, pg: &mut PgCopy, env: &mut Env, mut piece: PushOp) -> Step {
         self.repeat_at = None;
         restore_snapset(&mut piece);
-        let Some(info) = self.reader.take(&piece).then(|| self.reader.info()).flatten() else { return Step::Continue };
+        let Some(info) = self.reader.take(&piece, &pg.log).then(|| self.reader.info()).flatten() else {
+            return Step::Continue;
+        };
         // It stays in the temporary object, even if it is the last.
         piece.after_progress.data_complete = false;
         (piece.soid, piece.recovery_info) = (info.soid.clone(), info.clone());

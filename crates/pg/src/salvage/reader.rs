@@ -10,7 +10,8 @@ use messages::{ObjectRecoveryInfo, ObjectRecoveryProgress, PullOp, PushOp};
 use sorted::SortedSet;
 use types::{EVersion, HObject, IntervalSet, OsdId, crc32c, object_flag};
 
-use super::sources::Source;
+use super::sources::{Source, unchanged};
+use crate::log::{PgLog, UNKNOWN_VERSION};
 use crate::replicated::{has_sound_attrs, is_sane};
 
 /// The size of a read, then of those within one that has failed. The steps are large because a disk may take many seconds to
@@ -78,14 +79,15 @@ impl Reader {
     pub fn expects(&self, from: OsdId, answer: &PushOp) -> bool {
         self.request().is_some_and(|(osd, pull)| {
             let (asked, answered) = (&pull.recovery_info, &answer.recovery_info);
+            let takes_any = asked.version.is_zero() || asked.version == UNKNOWN_VERSION && !answer.version.is_zero();
             (osd, &pull.soid, &pull.recovery_progress) == (from, &answer.soid, &answer.before_progress)
-                && (asked.version == answered.version || asked.version.is_zero())
+                && (asked.version == answered.version || takes_any)
                 && asked.copy_subset == answered.copy_subset
         })
     }
 
     /// Takes the answer to the current request. Returns whether it is the next piece of the object.
-    pub fn take(&mut self, answer: &PushOp) -> bool {
+    pub fn take(&mut self, answer: &PushOp, log: &PgLog) -> bool {
         let is_good = !answer.version.is_zero() && is_sane(answer);
         if let Some(source) = self.unasked.pop_front() {
             if source.version.is_zero() {
@@ -93,6 +95,13 @@ impl Reader {
                 self.is_outdated |= answer.version > self.info.version;
                 self.conflict = self.conflict.or(differs.then_some(source.osd));
                 return false;
+            }
+            if source.version == UNKNOWN_VERSION {
+                let is_older = is_good && answer.version < self.info.version;
+                let shared = unchanged(log, &self.soid, answer.version, self.info.version).filter(|_| is_older);
+                self.failed.extend(shared.is_some().then_some(source.osd));
+                return shared.is_some()
+                    && self.add_holder(Source { version: answer.version, shared, ..source }, answer);
             }
             return is_good && self.add_holder(source, answer);
         }

@@ -4,12 +4,13 @@ use types::{EVersion, HObject, IntervalSet, OsdId, SNAP_HEAD, SnapSet};
 
 use crate::copy::PgCopy;
 use crate::env::Env;
+use crate::log::{PgLog, UNKNOWN_VERSION};
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::old_copy::changed_ranges;
 use crate::primary::Primary;
 
 /// An object that an OSD may have. It sends nothing unless it has exactly this version. Version 0 only asks a member
-/// which one it has.
+/// which one it has. [`UNKNOWN_VERSION`] asks for any older one, of which [`unchanged`] tells what it shares.
 #[derive(Debug, Clone)]
 pub(super) struct Source {
     pub osd: OsdId,
@@ -42,10 +43,13 @@ impl Primary {
 
     /// The copy of an OSD that has missed writes, if the log tells what they changed.
     fn older_copy(&self, pg: &PgCopy, osd: OsdId, soid: &HObject, need: EVersion) -> Option<Source> {
+        let missing = if osd == pg.whoami { Some(&pg.missing) } else { self.peers.missing.get(&osd) };
+        // A copy that counts as missing because of a bad block has no recorded version.
+        if missing.and_then(|missing| missing.get(soid)).is_some_and(|item| item.have.is_zero()) {
+            return Some(Source { osd, soid: soid.clone(), version: UNKNOWN_VERSION, shared: None });
+        }
         let version = self.older_version_at(pg, osd, soid, need)?;
-        let mut shared = IntervalSet::from_iter([(0, os::OBJECT_SIZE_MAX)]);
-        shared.subtract(&changed_ranges(&pg.log, (soid, version), (soid, need))?);
-        Some(Source { osd, soid: soid.clone(), version, shared: Some(shared) })
+        Some(Source { osd, soid: soid.clone(), version, shared: Some(unchanged(&pg.log, soid, version, need)?) })
     }
 
     /// The copies of the head or clone that follows a clone. It has had its turn, and does not share the zeros that it may have
@@ -61,6 +65,13 @@ impl Primary {
         let source = move |osd| Source { osd, soid: soid.clone(), version, shared: shared.clone() };
         is_current.then(|| osds.into_iter().map(source))
     }
+}
+
+/// The ranges of an object that no write has changed between two versions, if the log tells.
+pub(super) fn unchanged(log: &PgLog, soid: &HObject, old: EVersion, new: EVersion) -> Option<IntervalSet> {
+    let mut ranges = IntervalSet::from_iter([(0, os::OBJECT_SIZE_MAX)]);
+    ranges.subtract(&changed_ranges(log, (soid, old), (soid, new))?);
+    Some(ranges)
 }
 
 fn next_member(family: &SnapSet, clone: &HObject) -> HObject {
