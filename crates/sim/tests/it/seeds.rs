@@ -19,7 +19,7 @@ fn long_scenarios_break_no_rule() {
 
 #[test]
 fn a_salvage_keeps_every_block_that_some_copy_can_read() {
-    for seed in [1, 2, 3, 4] {
+    for seed in [1, 2, 3, 15] {
         sim::bad_blocks::run(seed, sim::Trace::default(), &mut |_| {});
     }
 }
