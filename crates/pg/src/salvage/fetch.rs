@@ -29,7 +29,8 @@ impl Primary {
         let attempt = self.salvage.as_ref().and_then(|salvage| salvage.attempt.as_ref());
         let is_asked = |(osd, pull): (OsdId, PullOp)| (osd, &pull.soid) == (from, &answer.soid);
         attempt.is_some_and(|Attempt { reader, .. }| match is_refusal_of_older_version(answer) {
-            true => reader.request().is_some_and(is_asked),
+            // The refusal of a push looks the same.
+            true => !self.recovery.is_recovering(&answer.soid) && reader.request().is_some_and(is_asked),
             false => reader.expects(from, answer),
         })
     }

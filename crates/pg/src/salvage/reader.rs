@@ -79,7 +79,8 @@ impl Reader {
     pub fn expects(&self, from: OsdId, answer: &PushOp) -> bool {
         self.request().is_some_and(|(osd, pull)| {
             let (asked, answered) = (&pull.recovery_info, &answer.recovery_info);
-            let takes_any = asked.version.is_zero() || asked.version == UNKNOWN_VERSION && !answer.version.is_zero();
+            let is_about_its_copy = !answer.version.is_zero() || answered.version < self.info.version;
+            let takes_any = asked.version.is_zero() || asked.version == UNKNOWN_VERSION && is_about_its_copy;
             (osd, &pull.soid, &pull.recovery_progress) == (from, &answer.soid, &answer.before_progress)
                 && (asked.version == answered.version || takes_any)
                 && asked.copy_subset == answered.copy_subset

@@ -8,6 +8,7 @@ use crate::log::{PgLog, UNKNOWN_VERSION};
 use crate::object::{OI_ATTR, SS_ATTR};
 use crate::old_copy::changed_ranges;
 use crate::primary::Primary;
+use crate::scrub::Doubt;
 
 /// An object that an OSD may have. It sends nothing unless it has exactly this version. Version 0 only asks a member
 /// which one it has. [`UNKNOWN_VERSION`] asks for any older one, of which [`unchanged`] tells what it shares.
@@ -60,8 +61,9 @@ impl Primary {
         let soid = next_member(&family, clone);
         let version = pg.stored_version(env.store, &soid).ok()??;
         let is_current = !pg.missing.contains(&soid) && !pg.missing.contains(&clone.head());
-        let mut osds: Vec<OsdId> = pg.actingset().into_iter().collect();
-        osds.sort_by_key(|osd| (self.scrub.doubt(&soid, *osd), *osd != pg.whoami));
+        let doubt = |osd: &OsdId| self.scrub.doubt(&soid, *osd);
+        let mut osds: Vec<OsdId> = pg.actingset().into_iter().filter(|osd| doubt(osd) != Doubt::Wrong).collect();
+        osds.sort_by_key(|osd| (doubt(osd), *osd != pg.whoami));
         let source = move |osd| Source { osd, soid: soid.clone(), version, shared: shared.clone() };
         is_current.then(|| osds.into_iter().map(source))
     }

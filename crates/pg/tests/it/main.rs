@@ -544,6 +544,7 @@ fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
         ["make_unreadable", osd, name] => c.make_unreadable(num(osd), name),
         ["make_unreadable", osd, name, "clones"] => c.make_unreadable_if(num(osd), name, types::HObject::is_snap),
         ["make_unreadable", osd, name, "head"] => c.make_unreadable_if(num(osd), name, types::HObject::is_head),
+        ["make_unreadable", osd, name, "omap"] => c.make_omap_unreadable_if(num(osd), name, |_| true),
         ["make_unreadable", osd, name, "attrs"] => c.make_attrs_unreadable_if(num(osd), name, |_| true),
         ["make_unreadable", osd, name, "head", "attrs"] => {
             c.make_attrs_unreadable_if(num(osd), name, types::HObject::is_head);
