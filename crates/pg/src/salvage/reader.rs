@@ -100,6 +100,7 @@ impl Reader {
             if source.version == UNKNOWN_VERSION {
                 let is_older = is_good && answer.version < self.info.version;
                 let shared = unchanged(log, &self.soid, answer.version, self.info.version).filter(|_| is_older);
+                // It has failed a read before, so a revert to it is not advised.
                 self.failed.extend(shared.is_some().then_some(source.osd));
                 return shared.is_some()
                     && self.add_holder(Source { version: answer.version, shared, ..source }, answer);

@@ -108,7 +108,8 @@ impl PgCopy {
 }
 
 impl Primary {
-    /// Our copy of an object is unreadable, and it is unknown whether another one is good, or what else is affected: compare all copies.
+    /// Our copy of an object is unreadable, and it is unknown whether another one is good, or what else is affected:
+    /// compare all copies.
     pub(crate) fn scrub_after_read_error(&mut self, pg: &mut PgCopy, env: &Env) {
         let (now, ended) = (env.now.wall.sec, pg.info.history.last_deep_scrub_stamp.sec);
         let has_errors = pg.info.stats.stats.sum.num_scrub_errors > 0;
