@@ -431,6 +431,7 @@ STEPS = [
     mistakes.a_stopped_osd_of_another_host_is_not_replaced,
     mistakes.the_old_disk_is_not_erased_as_a_faster_one,
     mistakes.the_last_copy_on_a_purged_osd_is_not_erased,
+    mistakes.the_last_copy_is_not_replaced_while_its_pg_is_peering,
     mistakes.ctrl_c_keeps_an_osd_from_being_destroyed,
     mistakes.an_osd_is_not_replaced_by_a_part_of_its_own_folder,
     mistakes.force_does_not_erase_the_metadata_of_a_last_copy,

@@ -59,6 +59,37 @@ def the_last_copy_on_a_purged_osd_is_not_erased(d: Deployment) -> None:
     d.client.ok(*ceph, "rm", "single", "single", "--yes-i-really-really-mean-it")
 
 
+def the_last_copy_is_not_replaced_while_its_pg_is_peering(d: Deployment) -> None:
+    """Its OSD has just been marked out, so the PG no longer names it. The other copy has missed a write."""
+    pool = ["ceph", "osd", "pool"]
+    d.client.ok("ceph", "config", "set", "mon", "mon_allow_pool_delete", "true")
+    d.client.ok(*pool, "create", "two", "1", "--size", "2", "--autoscale-mode", "off")
+
+    def pgs() -> list[dict]:
+        return d.ceph("pg", "ls-by-pool", "two")["pg_stats"]
+
+    until("its PG is clean", lambda: [pg["state"] for pg in pgs()] == ["active+clean"])
+    [pg] = pgs()
+    behind, latest = pg["acting"]
+    with_behind, with_latest = (next(h for h in d.hosts if osd in d.osds(h)) for osd in (behind, latest))
+    with_behind.spirula("stop", f"osd.{behind}")
+    d.client.ok("rados", "-p", "two", "put", "last", "/etc/hostname", timeout=60)
+    # Peering lasts, because it waits for an OSD that counts as up.
+    d.client.ok("ceph", "osd", "set", "nodown")
+    with_latest.ok("bash", "-c", f"kill -KILL $(cat /run/ceph/ceph-osd.{latest}.pid)")
+    d.client.ok("ceph", "osd", "out", str(latest))
+    with_behind.spirula("start", f"osd.{behind}")
+    until("no PG is on it", lambda: d.client.run("ceph", "osd", "ok-to-stop", str(latest)).returncode == 0)
+    assert "peering" in pgs()[0]["state"], pgs()
+    line = with_latest.refused("disk", "replace", f"osd.{latest}", d.disk(with_latest, "/dev/sde"))
+    assert f"PG {pg['pgid']} is down" in line and "it runs again" in line, line
+    d.client.ok("ceph", "osd", "unset", "nodown")
+    d.client.ok("ceph", "osd", "in", str(latest))
+    assert d.client.ok("rados", "-p", "two", "get", "last", "-") == Path("/etc/hostname").read_text()
+    d.client.ok(*pool, "rm", "two", "two", "--yes-i-really-really-mean-it")
+    d.wait_clean()
+
+
 def ctrl_c_keeps_an_osd_from_being_destroyed(d: Deployment) -> None:
     """It comes while the command waits for the monitors."""
     script = """
@@ -115,6 +146,11 @@ def force_does_not_erase_the_metadata_of_a_last_copy(d: Deployment) -> None:
     d.client.ok(*pool, "set", "single", "size", "1", "--yes-i-really-mean-it")
     until("it has a last copy", lambda: [osd] in [pg["acting"] for pg in d.ceph("pg", "ls")["pg_stats"]])
     d.wait_clean()
+    line = host.refused("disk", "replace", f"osd.{osd}", new, "--force")
+    assert f"{db} would be erased" in line, line
+    # The same if the old disk has been pulled to make room for the new one.
+    host.spirula("stop", f"osd.{osd}")
+    host.ok("ln", "-sfn", "/dev/gone", f"/var/lib/ceph/osd/ceph-{osd}/block")
     line = host.refused("disk", "replace", f"osd.{osd}", new, "--force")
     assert f"{db} would be erased" in line, line
     d.client.ok(*pool, "rm", "single", "single", "--yes-i-really-really-mean-it")

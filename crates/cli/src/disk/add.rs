@@ -95,10 +95,9 @@ pub(super) fn make(dir: &ClusterDir, cluster: &mut Cluster, new: &Prepared, numb
 /// with `ceph osd purge`. Its data stays.
 fn forget_predecessor(dir: &ClusterDir, osd: &Daemon, uuid: &str) -> Result<()> {
     let data = dir.data(osd);
-    if std::fs::read_to_string(data.join("uuid")).map_or(true, |old| old.trim() == uuid) {
-        return Ok(());
-    }
-    super::remove::detach(dir, osd)
+    // A link may lead to the mount point of a dead disk.
+    let is_other = std::fs::read_to_string(data.join("uuid")).map_or(data.is_symlink(), |old| old.trim() != uuid);
+    if is_other { super::remove::detach(dir, osd) } else { Ok(()) }
 }
 
 /// Whether the cluster uses an OSD.
@@ -213,6 +212,22 @@ mod tests {
         assert_eq!(with_data[0], Ok(true));
         assert!(with_data[1].as_ref().is_err_and(|why| why.contains("contains the data of the old osd.3")));
         assert_eq!(found, (Ok(true), Ok(false), false));
+    }
+
+    #[test]
+    fn a_link_to_the_mount_point_of_a_dead_disk_is_removed() {
+        let root = std::env::temp_dir().join(format!("spirula-disk-unmounted-{}", std::process::id()));
+        let (dir, osd) = (ClusterDir::host(&root).unwrap(), Daemon::Osd(3));
+        let (data, mount_point) = (dir.data(&osd), root.join("mnt"));
+        for folder in [&root.join("etc/ceph"), &mount_point, data.parent().unwrap()] {
+            std::fs::create_dir_all(folder).unwrap();
+        }
+        write_file(&dir.conf_file(), "").unwrap();
+        std::os::unix::fs::symlink(&mount_point, &data).unwrap();
+        forget_predecessor(&dir, &osd, "new").unwrap();
+        let left = (data.is_symlink(), mount_point.exists());
+        let _ = std::fs::remove_dir_all(&root);
+        assert_eq!(left, (false, true));
     }
 
     #[test]

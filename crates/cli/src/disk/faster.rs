@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use store::{Identity, Role};
-use types::error_chain;
+use store::{Contents, Identity, Role};
+use types::{Uuid, error_chain};
 
 use super::scan;
 use crate::dir::{ClusterDir, Daemon, is_same, write_file};
@@ -136,20 +136,37 @@ impl Spared {
         });
     }
 
+    /// Whether a replacement has begun and not ended.
+    fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
     pub fn remove(self) {
         let _ = fs::remove_file(self.0);
     }
 }
 
-/// Those that an OSD had before its disk was replaced. They are of no use without that. `is_unfinished`: the replacement was
-/// interrupted, perhaps after it had erased them. The `unwanted` kinds are left out.
+/// Those that an OSD had before its disk was replaced. They are of no use without that. `known` is the OSD's UUID according to
+/// the cluster. `is_unfinished`: the replacement was interrupted, perhaps after it had erased them. The `unwanted` kinds are
+/// left out.
 ///
 /// # Errors
 /// If there are several for one purpose.
-pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool, unwanted: &[Role]) -> Result<Faster> {
+pub(super) fn left_by(
+    dir: &ClusterDir,
+    osd: i32,
+    known: Option<Uuid>,
+    is_unfinished: bool,
+    unwanted: &[Role],
+) -> Result<Faster> {
     let mut found = of_osd(dir, osd);
     let data = dir.data(&Daemon::Osd(osd));
-    Spared::of(dir, osd).leave_out(&data, &mut found);
+    let spared = Spared::of(dir, osd);
+    if spared.exists() {
+        spared.leave_out(&data, &mut found);
+    } else if !is_unfinished {
+        leave_out_retired(&data, known, &mut found);
+    }
     if is_unfinished {
         found.extend(erased(&data));
     }
@@ -157,17 +174,27 @@ pub(super) fn left_by(dir: &ClusterDir, osd: i32, is_unfinished: bool, unwanted:
     in_use(&data, found)
 }
 
-/// Whether a device is from an earlier store than that in an OSD's folder, which has no device for this purpose.
-fn is_retired(data: &Path, role: Role, device: &Path) -> bool {
-    let Some(uuid) = written_uuid(data) else { return false };
-    store::is_linked(data)
-        && !data.join(role.link()).is_symlink()
-        && store::identify(device).is_some_and(|found| found.uuid != uuid)
+/// Removes the devices of an OSD's earlier stores from `found`: somebody may have kept them to read an old disk.
+fn leave_out_retired(data: &Path, known: Option<Uuid>, found: &mut Faster) {
+    if let Some(uuid) = written_uuid(data).or(known) {
+        found.retain(|(_, device)| store::identify(device).is_some_and(|found| found.uuid == uuid));
+    }
+}
+
+/// The one of `faster` that belongs to the store in an OSD's folder, unless its main disk has been erased. A disk that is
+/// absent or fails may be read again later.
+pub(super) fn needed_by_old_disk<'a>(data: &Path, faster: &'a Faster) -> Option<&'a Path> {
+    let block = data.join(Role::Block.link());
+    if matches!(store::contents(&block), Ok(Contents::Nothing)) {
+        return None;
+    }
+    let uuid = written_uuid(data).or_else(|| Some(store::identify(&block)?.uuid))?;
+    let mut devices = faster.iter().map(|(_, device)| device.as_path());
+    devices.find(|device| store::identify(device).is_some_and(|found| found.uuid == uuid))
 }
 
 /// One device for each purpose: the only one, or that which the OSD's folder links to. Others were retired earlier.
 fn in_use(data: &Path, mut found: Faster) -> Result<Faster> {
-    found.retain(|(role, device)| !is_retired(data, *role, device));
     let is_linked = |(role, device): &(Role, PathBuf)| is_same(device, &data.join(role.link()));
     let linked: Vec<Role> = found.iter().filter(|one| is_linked(one)).map(|(role, _)| *role).collect();
     found.retain(|one| is_linked(one) || !linked.contains(&one.0));
@@ -269,16 +296,47 @@ mod tests {
             fs::File::create(lab.join(name)).and_then(|file| file.set_len(100 << 20)).expect("there is space");
             lab.join(name)
         });
-        let [old, new] = [1, 2].map(|byte| types::Uuid::from_random([byte; 16]));
+        let [old, new] = [1, 2].map(|byte| Uuid::from_random([byte; 16]));
         let devices = store::DevicePaths { block, db: Some(db.clone()), wal: None };
         store::Store::mkfs_on(&devices, &data, old, [].into(), true).expect("they are empty");
         fs::remove_file(data.join("block.db")).expect("it is linked");
-        let used = [old, new].map(|uuid| {
+        let is_used = |known| {
+            let mut found = vec![(Role::Db, db.clone())];
+            leave_out_retired(&data, known, &mut found);
+            !found.is_empty()
+        };
+        let by_folder = [old, new].map(|uuid| {
             fs::write(data.join("uuid"), format!("{uuid}\n")).expect("there is space");
-            in_use(&data, vec![(Role::Db, db.clone())]).ok().map(|found| found.len())
+            is_used(None)
         });
+        std::os::unix::fs::symlink(lab.join("dead"), data.join("block.db")).expect("there is space");
+        let after_its_successor_died = is_used(None);
+        fs::remove_dir_all(&data).expect("it is there");
+        let by_cluster = [Some(old), Some(new), None].map(is_used);
         let _ = fs::remove_dir_all(&lab);
-        assert_eq!(used, [Some(1), Some(0)]);
+        assert_eq!((by_folder, after_its_successor_died, by_cluster), ([true, false], false, [true, false, true]));
+    }
+
+    #[test]
+    fn an_old_disk_needs_its_metadata_until_it_is_erased() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-needed-{}", std::process::id()));
+        let (data, uuid) = (lab.join("osd"), Uuid::from_random([1; 16]));
+        fs::create_dir_all(&data).unwrap();
+        let [block, db, other] = ["disk", "ssd", "other"].map(|name| {
+            fs::File::create(lab.join(name)).unwrap().set_len(100 << 20).unwrap();
+            lab.join(name)
+        });
+        let devices = store::DevicePaths { block: block.clone(), db: Some(db.clone()), wal: None };
+        store::Store::mkfs_on(&devices, &data, uuid, [].into(), true).unwrap();
+        fs::write(data.join("uuid"), uuid.to_string()).unwrap();
+        let is_needed = |device: &PathBuf| needed_by_old_disk(&data, &vec![(Role::Db, device.clone())]).is_some();
+        let present = [&db, &other].map(is_needed);
+        store::wipe(&block).unwrap();
+        let erased = is_needed(&db);
+        fs::remove_file(&block).unwrap();
+        let unplugged = is_needed(&db);
+        let _ = fs::remove_dir_all(&lab);
+        assert_eq!((present, erased, unplugged), ([true, false], false, true));
     }
 
     #[test]
@@ -292,8 +350,7 @@ mod tests {
         });
         let all: Faster = vec![(Role::Db, db.clone()), (Role::Wal, wal.clone())];
         let devices = store::DevicePaths { block, db: Some(db), wal: Some(wal) };
-        store::Store::mkfs_on(&devices, &data, types::Uuid::from_random([1; 16]), [].into(), true)
-            .expect("they are empty");
+        store::Store::mkfs_on(&devices, &data, Uuid::from_random([1; 16]), [].into(), true).expect("they are empty");
         let spared = Spared(lab.join("spared"));
         spared.write(&all[..1].to_vec()).expect("there is space");
         let (mut before, mut after) = (all.clone(), all.clone());

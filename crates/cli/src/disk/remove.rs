@@ -32,25 +32,30 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         detach(dir, &daemon).map(|()| say!("{said}"))
     };
     let moved = |host| format!("{osd} belongs to {host}, where its disk is now; only its folder here was removed");
-    if let Some(host) = other_host(dir, &mut cluster, id)? {
-        return remove_folder(moved(host));
-    }
     if has_successor(dir, &mut cluster, id)? {
         return remove_folder(format!(
             "the cluster has another {osd} by now; only the folder of the old one was removed"
         ));
     }
+    if let Some(host) = other_host(dir, &mut cluster, id)? {
+        return remove_folder(moved(host));
+    }
     if let Some(host) = moved_to(dir, &mut cluster, id)? {
         return remove_folder(moved(host));
     }
+    let uuid = uuid_of(dir, id);
     if !force {
         check_if_forgotten(dir, &mut cluster, id)?;
         drain::run(&mut cluster, &[id.into()])?;
     }
     let _lock = lock::take(dir, "disk-rm")?;
-    // Once it is down, the manager would call that safe only if all PGs of the cluster are clean.
-    let skips_check = force || wait::unsafe_to_destroy(&mut cluster, &[id.into()])?.is_none();
+    if uuid_of(dir, id) != uuid {
+        bail!("the disk of {osd} has changed meanwhile, so it was not removed");
+    }
     if !force {
+        if let Some(why) = wait::unsafe_to_destroy(&mut cluster, &[id.into()])? {
+            bail!("{osd} is needed again, and was not removed: {why}; the same command drains it again");
+        }
         // A purge ends the wait for the drain, too.
         check_if_forgotten(dir, &mut cluster, id)?;
     }
@@ -59,7 +64,8 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
     if interrupt::is_interrupted() {
         bail!("interrupted; {osd} is stopped, and still has its data: `spirula start {osd}` starts it again");
     }
-    purge(&mut cluster, id.into(), skips_check)?;
+    // Now that it is down, the manager would call that safe only if all PGs of the cluster are clean.
+    purge(&mut cluster, id.into(), true)?;
     let data = dir.data(&daemon);
     if store::is_linked(&data) {
         // The main device goes last: until then, the others are known to be its.

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ::rados::{Reply, TellTarget};
 use anyhow::{Result, bail};
 use serde_json::{Value, json};
 use store::{DeviceError, Role, Superblock, SuperblockError};
+use types::Uuid;
 
 use super::add::{is_up, make, moved_to, number_of, other_host, refuse_old_data, unless_absent};
 use super::faster::{self, Faster, Spared};
@@ -69,7 +70,13 @@ fn replace_in_turn(
         bail!("{osd} cannot be replaced now: {why}; nothing was changed; --force replaces it nevertheless");
     }
     let inherits = faster.is_empty() && !Path::new(place).is_dir();
-    let faster = if inherits { faster::left_by(dir, id, is_unfinished(dir, place, id), unwanted)? } else { faster };
+    let known = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
+    // That of a destroyed OSD is zero.
+    let uuid = known["osd_fsid"].as_str().and_then(|uuid| uuid.parse::<Uuid>().ok()).filter(|uuid| !uuid.is_zero());
+    let faster = match inherits {
+        true => faster::left_by(dir, id, uuid, is_unfinished(dir, place, id), unwanted)?,
+        false => faster,
+    };
     let mut new = Place::prepare(dir, place, faster, Some(id))?;
     if let Some(other) = new.number.or(new.osd).filter(|other| *other != id) {
         bail!("{place} is not free: it holds the data of osd.{other}; nothing was changed");
@@ -86,18 +93,18 @@ fn replace_in_turn(
     if let Some(other) = number_of(&mut cluster, &new.uuid)?.filter(|other| *other != id) {
         bail!("{place} was being added as osd.{other}: `spirula disk add {place}` completes that; nothing was changed");
     }
-    let known = cluster.json(json!({"prefix": "osd find", "id": id.to_string()}))?;
     let spared = Spared::of(dir, id);
     if known["osd_fsid"] != new.uuid.as_str() {
         if !force && let Some(host) = moved_to(dir, &mut cluster, id)? {
             bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
         }
         check_detachable(dir, osd)?;
-        if force {
-            check_old_disk_stays_readable(dir, &mut cluster, id, &new.faster)?;
-        }
+        check_old_disk_stays_readable(dir, &mut cluster, id, &new.faster, force)?;
         let weight = weight_for(&mut cluster, id, new.size(dir)?)?;
-        let pgs = if is_up(&mut cluster, id)? { wait::pgs_on(&mut cluster, id.into())? } else { BTreeSet::new() };
+        let mut pgs = peering_pgs(&mut cluster)?;
+        if is_up(&mut cluster, id)? {
+            pgs.extend(wait::pgs_on(&mut cluster, id.into())?);
+        }
         interrupt::check()?;
         spared.record(dir, id, &new.faster)?;
         service::stop(dir, osd)?;
@@ -124,7 +131,11 @@ fn replace_in_turn(
     drop(turn);
     make(dir, &mut cluster, &new, Some(id))?;
     spared.remove();
-    say!("{osd} runs on {place}; `ceph -s` shows how its data comes back");
+    if crush_weight(&mut cluster, id)? == Some(0.0) {
+        say!("{osd} runs on {place}, but gets no data until `ceph osd crush reweight {osd} WEIGHT` gives it a weight");
+    } else {
+        say!("{osd} runs on {place}; `ceph -s` shows how its data comes back");
+    }
     Ok(())
 }
 
@@ -143,18 +154,25 @@ fn check_outside_folder(dir: &ClusterDir, osd: &Daemon, place: &str) -> Result<(
 }
 
 /// Refuses to erase a faster device while PGs may need the old disk, which cannot be read without it.
-fn check_old_disk_stays_readable(dir: &ClusterDir, cluster: &mut Cluster, id: i32, faster: &Faster) -> Result<()> {
-    let data = dir.data(&Daemon::Osd(id));
-    let Some(old) = store::identify(&data.join(Role::Block.link())) else { return Ok(()) };
-    let is_its = |(_, device): &&(Role, PathBuf)| store::identify(device).is_some_and(|found| found.uuid == old.uuid);
-    let Some((_, device)) = faster.iter().find(is_its) else { return Ok(()) };
-    let Some(why) = objection(dir, cluster, id).unwrap_or_else(|error| Some(format!("{error:#}"))) else {
-        return Ok(());
+/// Without `force`, [`objection`] has been asked already.
+fn check_old_disk_stays_readable(
+    dir: &ClusterDir,
+    cluster: &mut Cluster,
+    id: i32,
+    faster: &Faster,
+    force: bool,
+) -> Result<()> {
+    let Some(device) = faster::needed_by_old_disk(&dir.data(&Daemon::Osd(id)), faster) else { return Ok(()) };
+    let mut need = || match inconsistent_pg(cluster, id)? {
+        Some(pg) => Ok(Some(may_have_good_copy(&pg, id))),
+        None if force => objection(dir, cluster, id),
+        None => Ok(None),
     };
+    let Some(why) = need().unwrap_or_else(|error| Some(format!("{error:#}"))) else { return Ok(()) };
     bail!(
         "{0} would be erased, and the old disk of osd.{id} cannot be read without it, but {why}; nothing was changed; to keep \
-         it for `spirula store export`, use --no-db and --no-wal, or other devices; to give up its data, stop osd.{id} and \
-         erase the old disk with `spirula store wipe`",
+         it for `spirula store export`, use --no-db and --no-wal, or other devices; to give up its data, stop osd.{id}, run \
+         `spirula store wipe {0} --yes`, and name the devices with --db and --wal",
         device.display()
     );
 }
@@ -163,6 +181,10 @@ fn check_old_disk_stays_readable(dir: &ClusterDir, cluster: &mut Cluster, id: i3
 /// takes a moment.
 fn objection(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
     let until = Instant::now() + PEERING_TIMEOUT;
+    while Instant::now() < until && !peering_pgs(cluster)?.is_empty() {
+        interrupt::check()?;
+        std::thread::sleep(Duration::from_millis(500));
+    }
     while let Some(why) = wait::unsafe_to_stop(cluster, &[id.into()])? {
         if Instant::now() > until {
             return Ok(Some(why));
@@ -177,9 +199,8 @@ fn objection(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<
             return Ok(Some(format!("PG {pg} is not active, and osd.{id} may have a copy that it needs")));
         }
     }
-    let inconsistent = cluster.json(json!({"prefix": "pg ls", "states": ["inconsistent"]}))?;
-    if let Some(pg) = with_copy_on(&inconsistent, id, is_running) {
-        let why = format!("PG {pg} is inconsistent, and osd.{id} may have the only good copy");
+    if let Some(pg) = inconsistent_pg(cluster, id)? {
+        let why = may_have_good_copy(&pg, id);
         let repair = format!("`ceph pg repair {pg}`");
         if is_running {
             return Ok(Some(format!("{why}: run {repair}")));
@@ -191,6 +212,22 @@ fn objection(dir: &ClusterDir, cluster: &mut Cluster, id: i32) -> Result<Option<
         say!("{why}, but its store cannot be read: keep the old disk until {repair} has succeeded");
     }
     needed_by(cluster, id)
+}
+
+/// The PGs that do not know yet where their data is. It may be on an OSD that they do not name, such as one that has just been
+/// marked out.
+fn peering_pgs(cluster: &mut Cluster) -> Result<BTreeSet<String>> {
+    wait::pgs_in(cluster, json!({"prefix": "pg ls", "states": ["peering", "activating"]}))
+}
+
+/// An inconsistent PG that may have a copy on an OSD.
+fn inconsistent_pg(cluster: &mut Cluster, id: i32) -> Result<Option<String>> {
+    let inconsistent = cluster.json(json!({"prefix": "pg ls", "states": ["inconsistent"]}))?;
+    Ok(with_copy_on(&inconsistent, id, is_up(cluster, id)?).map(str::to_owned))
+}
+
+fn may_have_good_copy(pg: &str, id: i32) -> String {
+    format!("PG {pg} is inconsistent, and osd.{id} may have the only good copy")
 }
 
 /// Whether a store cannot be read because its disk is missing or fails.
@@ -288,11 +325,15 @@ fn may_be_on(answer: &Value, id: i32) -> bool {
     answer["might_have_unfound"].as_array().is_none_or(|places| places.iter().any(is_it))
 }
 
-/// The CRUSH weight of an OSD that gets a disk of this size; `None` if it keeps the one that it has.
-fn weight_for(cluster: &mut Cluster, id: i32, size: u64) -> Result<Option<f64>> {
+fn crush_weight(cluster: &mut Cluster, id: i32) -> Result<Option<f64>> {
     let tree = cluster.json(json!({"prefix": "osd tree"}))?;
     let mut nodes = tree["nodes"].as_array().into_iter().flatten();
-    let weight = nodes.find(|node| node["id"] == id).and_then(|osd| osd["crush_weight"].as_f64());
+    Ok(nodes.find(|node| node["id"] == id).and_then(|osd| osd["crush_weight"].as_f64()))
+}
+
+/// The CRUSH weight of an OSD that gets a disk of this size; `None` if it keeps the one that it has.
+fn weight_for(cluster: &mut Cluster, id: i32, size: u64) -> Result<Option<f64>> {
+    let weight = crush_weight(cluster, id)?;
     // An OSD that has never started has none.
     let Some(metadata) = unless_absent(cluster.json(json!({"prefix": "osd metadata", "id": id})))? else {
         return Ok(None);

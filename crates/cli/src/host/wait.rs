@@ -84,7 +84,12 @@ fn objection(cluster: &mut Cluster, command: &str, osds: &[i64]) -> Result<Optio
 
 /// The PGs with a copy on an OSD.
 pub(crate) fn pgs_on(cluster: &mut Cluster, osd: i64) -> Result<BTreeSet<String>> {
-    let answer = cluster.json(json!({"prefix": "pg ls-by-osd", "osd": osd.to_string()}))?;
+    pgs_in(cluster, json!({"prefix": "pg ls-by-osd", "osd": osd.to_string()}))
+}
+
+/// The PGs that a command such as `pg ls` lists.
+pub(crate) fn pgs_in(cluster: &mut Cluster, command: Value) -> Result<BTreeSet<String>> {
+    let answer = cluster.json(command)?;
     let pgs = answer["pg_stats"].as_array().into_iter().flatten();
     Ok(pgs.filter_map(|pg| Some(pg["pgid"].as_str()?.to_owned())).collect())
 }
