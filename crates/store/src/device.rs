@@ -601,7 +601,10 @@ impl BlockDevice for FileDevice {
     }
 
     fn read_from_disk(&self, off: u64, n: usize, out: &mut Vec<u8>) -> io::Result<()> {
-        let Some(file) = &self.direct else { return self.read_through(&self.file, off, n, out) };
+        let Some(file) = &self.direct else {
+            self.drop_cached(off, n as u64);
+            return self.read_through(&self.file, off, n, out);
+        };
         out.reserve(n);
         if is_direct(off, n, out) {
             return self.read_through(file, off, n, out);
@@ -616,6 +619,9 @@ impl BlockDevice for FileDevice {
     }
 
     fn read_together(&self, runs: &[Run], depth: usize) -> io::Result<Option<Bytes>> {
+        if self.direct.is_none() {
+            runs.iter().for_each(|(first, n)| self.drop_cached(first * BLOCK, n * BLOCK));
+        }
         ring_batch::read(self.direct.as_ref().unwrap_or(&self.file), runs, depth)
     }
 
@@ -820,6 +826,23 @@ mod tests {
         device.read_from_disk((1 << 20) + 1, 3, &mut out).unwrap();
         assert_eq!(out, [7; 3]);
         assert!(!is_refused || !device.in_page_cache(0, 2 << 20));
+    }
+
+    #[test]
+    fn without_direct_io_reads_from_the_disk_use_nothing_cached() {
+        let path = std::env::temp_dir().join(format!("spirula-undirect-{}", std::process::id()));
+        let device = FileDevice { direct: None, ..FileDevice::open(&path, true).unwrap() };
+        std::fs::remove_file(path).unwrap();
+        let stays_cached = |read: &dyn Fn()| {
+            device.write_at(0, &vec![7; 2 << 20]).unwrap();
+            device.sync().unwrap();
+            read();
+            device.in_page_cache(0, 2 << 20)
+        };
+        // A file system in memory has nothing else.
+        let expected = stays_cached(&|| device.drop_cached(0, 1));
+        assert_eq!(stays_cached(&|| device.read_from_disk(1 << 20, ALIGN, &mut Vec::new()).unwrap()), expected);
+        assert_eq!(stays_cached(&|| _ = device.read_together(&[(256, 1), (300, 1)], 2).unwrap()), expected);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! cache line.
 //!
 //! Invariant: every key that has a row, or had one since the store was opened, is in the filter. A key that is not in
-//! the filter has no row.
+//! the filter has no row. Since keys never leave it, it gives up at a certain size, and then has them all.
 
 use std::hash::BuildHasher;
 
@@ -16,6 +16,8 @@ const PROBES: u32 = 6;
 /// With this many bits per key and six probes, about one in two hundred absent keys passes.
 const BITS_PER_KEY: usize = 16;
 const FIRST_KEYS: usize = 32 << 10;
+/// Together, these have 8 MiB, for four million keys.
+const FILTERS_MAX: usize = 7;
 
 type Line = [u64; 8];
 
@@ -25,6 +27,7 @@ pub struct KeyFilter {
     filters: Vec<Vec<Line>>,
     /// How many more keys the last filter takes.
     room: usize,
+    has_given_up: bool,
 }
 
 /// The hash is not seeded: somebody who chooses colliding names only makes look-ups as slow as they would be without a
@@ -49,7 +52,11 @@ impl KeyFilter {
             return;
         }
         if self.room == 0 {
-            self.room = FIRST_KEYS << self.filters.len().min(20);
+            if self.filters.len() == FILTERS_MAX {
+                *self = Self { has_given_up: true, ..Self::default() };
+                return;
+            }
+            self.room = FIRST_KEYS << self.filters.len();
             self.filters.push(vec![Line::default(); self.room * BITS_PER_KEY / 512]);
         }
         self.room -= 1;
@@ -63,10 +70,11 @@ impl KeyFilter {
     }
 
     fn has(&self, hash: u64) -> bool {
-        self.filters.iter().rev().any(|filter| {
+        let is_in = |filter: &Vec<Line>| {
             let (line, mut bits) = places(hash, filter.len());
             bits.all(|(word, bit)| filter[line][word] & bit != 0)
-        })
+        };
+        self.has_given_up || self.filters.iter().rev().any(is_in)
     }
 }
 
@@ -85,6 +93,13 @@ mod tests {
         assert!((0..200_000).all(|i| p.may_contain(&key(i))));
         let wrong = (200_000..300_000).filter(|i| p.may_contain(&key(*i))).count();
         assert!(wrong < 2_500, "{wrong} of 100,000");
+    }
+
+    #[test]
+    fn a_full_one_frees_its_memory_and_denies_no_key() {
+        let mut p = KeyFilter { filters: vec![vec![Line::default()]; FILTERS_MAX], ..KeyFilter::default() };
+        (0..2).for_each(|i| p.insert(&key(i)));
+        assert!(p.filters.is_empty() && (0..3).all(|i| p.may_contain(&key(i))));
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub enum Source {
 const UNPACKED_MAX: u64 = CHUNK_BLOCKS;
 /// How many runs such a caller reads from the page cache: each takes a system call.
 const RUNS_MAX: usize = 256;
+/// How many bytes it reads, including holes.
+const BYTES_MAX: usize = 4 << 20;
 
 /// Pending pieces that overlap blocks `first..last`, in order.
 fn overlapping(pending: &BTreeMap<Phys, Piece>, first: Phys, last: Phys) -> impl Iterator<Item = &Piece> {
@@ -486,6 +488,11 @@ impl Shared {
                 _ if next.blocks != now.blocks => None,
                 (Ok(data), Some(Ok(earlier))) if data == earlier => return Ok(Some((now, data))),
                 (Err((i, why)), Some(Err(_))) => return Err(error(i, why)),
+                (read @ Err(_), _) => {
+                    // Runs behind the bad one came from the disk with it, and may be as wrong.
+                    self.drop_cached(&contiguous_runs(&now.blocks).flat_map(gather::places).collect::<Vec<_>>());
+                    Some(read)
+                }
                 (read, _) => Some(read),
             };
             now = next;
@@ -499,7 +506,8 @@ impl Shared {
         let Some(plan) = self.plan(&state, &key, off, len, Wait::No).ok()? else { return Some(None) };
         // Each read for a client is tried this way first.
         self.cache_credit.note_read(plan.bytes() as u64);
-        if plan.blocks.len() > RUNS_MAX && contiguous_runs(&plan.blocks).nth(RUNS_MAX).is_some() {
+        let is_scattered = || plan.blocks.len() > RUNS_MAX && contiguous_runs(&plan.blocks).nth(RUNS_MAX).is_some();
+        if plan.bytes() > BYTES_MAX || is_scattered() {
             return None;
         }
         let mut buffer = ReadBuffer::new(plan.bytes());

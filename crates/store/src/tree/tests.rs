@@ -299,6 +299,21 @@ fn a_checkpoint_that_removes_much_leaves_the_merges_to_small_commits() {
 }
 
 #[test]
+fn the_space_of_removed_rows_comes_back_however_well_they_compress() {
+    let base = TreeBase::open(SimDisk::new().kv, 10_000).unwrap();
+    let key = |i: u32| [&9u64.to_be_bytes()[..], &[b'k'; 400], &i.wrapping_mul(2_654_435_761).to_be_bytes()].concat();
+    let sizes = [Some(&b"value"[..]), None].map(|value| {
+        let mut overlay = Overlay::default();
+        (0..100_000).for_each(|i| overlay.set(Table::Omap, &key(i), value));
+        base.apply(&overlay, Mark::first()).unwrap();
+        while base.tidy(None).unwrap() {}
+        base.refresh().unwrap();
+        base.visible().version.bytes()
+    });
+    assert!(sizes[1] < sizes[0] / 10, "{sizes:?}");
+}
+
+#[test]
 fn a_large_dropped_omap_stays_gone_after_a_crash_and_its_space_comes_back() {
     for steps in [0, 1, 10, 60] {
         let ((disk, base, mut model), mut overlay, mut rng) = (two_omaps(), Overlay::default(), Rng(steps));

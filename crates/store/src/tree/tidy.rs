@@ -59,7 +59,8 @@ impl Writer {
             self.unmerged = 0;
             return Ok(false);
         }
-        self.unmerged = self.unmerged.saturating_sub(STEP_BYTES);
+        // That is only an estimate, and far too low for rows that compress well. A merge that has got this far is finished.
+        self.unmerged = self.unmerged.saturating_sub(STEP_BYTES).max(next.is_merging().into());
         self.commit(next).map(|()| true)
     }
 

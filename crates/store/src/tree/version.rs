@@ -5,7 +5,7 @@
 //! - Of several rows with the same key, the one in the newest run counts.
 //! - Runs that are being merged are neighbours, and are followed by the run that grows from them. Their keys are all
 //!   larger than those of that run.
-//! - No reader sees a row of an omap in [`Version::dropped`].
+//! - No scan sees a row of an omap in [`Version::dropped`]. Nobody looks one up, since no object has its number.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -67,6 +67,26 @@ fn reads_and_fsck_do_not_wait_for_the_disk_once_for_each_run() {
 }
 
 #[test]
+fn many_runs_that_were_read_wrongly_once_are_not_reported() {
+    for mode in [CompressionMode::None, CompressionMode::Force] {
+        let (disk, content) = fragmented(Place::Files, mode);
+        let reader = open(&disk).unwrap().reader();
+        disk.block.misread_everything();
+        assert!(reader.read(pg(0), &object(0), 0, 512 << 10).unwrap().unwrap() == content[..512 << 10]);
+    }
+}
+
+#[test]
+fn a_long_hole_is_left_to_another_thread() {
+    let (disk, mut content) = (Place::Files.disk(), vec![0; 64 << 20]);
+    let store = open(&disk).unwrap();
+    store.submit(0, &first_txn()).unwrap();
+    write(&store, &mut content, (64 << 20) - 1, vec![1]);
+    let is_read_now = |len| store.reader().try_read_now(pg(0), &object(0), 0, len).is_some();
+    assert_eq!([4 << 20, u64::MAX].map(is_read_now), [true, false]);
+}
+
+#[test]
 fn the_checksum_that_comes_with_a_read_is_that_of_its_data() {
     for mode in [CompressionMode::None, CompressionMode::Force] {
         let (disk, mut content) = fragmented(Place::Files, mode);
