@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use store::{Contents, Identity, Role};
+use store::{Identity, Role};
 use types::{Uuid, error_chain};
 
 use super::scan;
@@ -181,14 +181,10 @@ fn leave_out_retired(data: &Path, known: Option<Uuid>, found: &mut Faster) {
     }
 }
 
-/// The one of `faster` that belongs to the store in an OSD's folder, unless its main disk has been erased. A disk that is
-/// absent or fails may be read again later.
-pub(super) fn needed_by_old_disk<'a>(data: &Path, faster: &'a Faster) -> Option<&'a Path> {
-    let block = data.join(Role::Block.link());
-    if matches!(store::contents(&block), Ok(Contents::Nothing)) {
-        return None;
-    }
-    let uuid = written_uuid(data).or_else(|| Some(store::identify(&block)?.uuid))?;
+/// The one of `faster` that belongs to an OSD's store. It does not matter what the main disk holds: that may be unplugged, and an
+/// empty one may have got its name. `known` is the OSD's UUID according to the cluster.
+pub(super) fn needed_by_old_disk<'a>(data: &Path, known: Option<Uuid>, faster: &'a Faster) -> Option<&'a Path> {
+    let uuid = known.or_else(|| written_uuid(data))?;
     let mut devices = faster.iter().map(|(_, device)| device.as_path());
     devices.find(|device| store::identify(device).is_some_and(|found| found.uuid == uuid))
 }
@@ -318,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_disk_needs_its_metadata_until_it_is_erased() {
+    fn an_old_disk_needs_its_metadata_even_if_it_is_unplugged_or_its_folder_is_lost() {
         let lab = std::env::temp_dir().join(format!("spirula-disk-needed-{}", std::process::id()));
         let (data, uuid) = (lab.join("osd"), Uuid::from_random([1; 16]));
         fs::create_dir_all(&data).unwrap();
@@ -329,14 +325,15 @@ mod tests {
         let devices = store::DevicePaths { block: block.clone(), db: Some(db.clone()), wal: None };
         store::Store::mkfs_on(&devices, &data, uuid, [].into(), true).unwrap();
         fs::write(data.join("uuid"), uuid.to_string()).unwrap();
-        let is_needed = |device: &PathBuf| needed_by_old_disk(&data, &vec![(Role::Db, device.clone())]).is_some();
-        let present = [&db, &other].map(is_needed);
-        store::wipe(&block).unwrap();
-        let erased = is_needed(&db);
-        fs::remove_file(&block).unwrap();
-        let unplugged = is_needed(&db);
+        let is_needed =
+            |device: &PathBuf, known| needed_by_old_disk(&data, known, &vec![(Role::Db, device.clone())]).is_some();
+        let present = [is_needed(&db, None), is_needed(&other, None)];
+        fs::rename(&other, &block).unwrap();
+        let unplugged = is_needed(&db, None);
+        fs::remove_dir_all(&data).unwrap();
+        let without_folder = is_needed(&db, Some(uuid));
         let _ = fs::remove_dir_all(&lab);
-        assert_eq!((present, erased, unplugged), ([true, false], false, true));
+        assert_eq!((present, unplugged, without_folder), ([true, false], true, true));
     }
 
     #[test]

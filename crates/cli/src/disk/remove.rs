@@ -32,18 +32,19 @@ pub(super) fn rm(dir: &ClusterDir, osd: &str, force: bool) -> Result<()> {
         detach(dir, &daemon).map(|()| say!("{said}"))
     };
     let moved = |host| format!("{osd} belongs to {host}, where its disk is now; only its folder here was removed");
-    if has_successor(dir, &mut cluster, id)? {
+    let (uuid, has_successor) = (uuid_of(dir, id), has_successor(dir, &mut cluster, id)?);
+    // Only its UUID tells an OSD whose disk has moved from another one with the same number.
+    if let Some(host) = other_host(dir, &mut cluster, id)?.filter(|_| uuid.is_none() || !has_successor) {
+        return remove_folder(moved(host));
+    }
+    if has_successor {
         return remove_folder(format!(
             "the cluster has another {osd} by now; only the folder of the old one was removed"
         ));
     }
-    if let Some(host) = other_host(dir, &mut cluster, id)? {
-        return remove_folder(moved(host));
-    }
     if let Some(host) = moved_to(dir, &mut cluster, id)? {
         return remove_folder(moved(host));
     }
-    let uuid = uuid_of(dir, id);
     if !force {
         check_if_forgotten(dir, &mut cluster, id)?;
         drain::run(&mut cluster, &[id.into()])?;

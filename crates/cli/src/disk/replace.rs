@@ -99,7 +99,9 @@ fn replace_in_turn(
             bail!("{osd} belongs to {host}: replace its disk there, or here with --force; nothing was changed");
         }
         check_detachable(dir, osd)?;
-        check_old_disk_stays_readable(dir, &mut cluster, id, &new.faster, force)?;
+        if let Some(device) = faster::needed_by_old_disk(&dir.data(osd), uuid, &new.faster) {
+            check_erasable(dir, &mut cluster, id, device, force)?;
+        }
         let weight = weight_for(&mut cluster, id, new.size(dir)?)?;
         let mut pgs = peering_pgs(&mut cluster)?;
         if is_up(&mut cluster, id)? {
@@ -155,17 +157,14 @@ fn check_outside_folder(dir: &ClusterDir, osd: &Daemon, place: &str) -> Result<(
 
 /// Refuses to erase a faster device while PGs may need the old disk, which cannot be read without it.
 /// Without `force`, [`objection`] has been asked already.
-fn check_old_disk_stays_readable(
-    dir: &ClusterDir,
-    cluster: &mut Cluster,
-    id: i32,
-    faster: &Faster,
-    force: bool,
-) -> Result<()> {
-    let Some(device) = faster::needed_by_old_disk(&dir.data(&Daemon::Osd(id)), faster) else { return Ok(()) };
+fn check_erasable(dir: &ClusterDir, cluster: &mut Cluster, id: i32, device: &Path, force: bool) -> Result<()> {
     let mut need = || match inconsistent_pg(cluster, id)? {
         Some(pg) => Ok(Some(may_have_good_copy(&pg, id))),
-        None if force => objection(dir, cluster, id),
+        None if force => match objection(dir, cluster, id)? {
+            // Nobody will ask these PGs after the stop.
+            None => Ok(peering_pgs(cluster)?.first().map(|pg| format!("PG {pg} is peering, and may need that disk"))),
+            why => anyhow::Ok(why),
+        },
         None => Ok(None),
     };
     let Some(why) = need().unwrap_or_else(|error| Some(format!("{error:#}"))) else { return Ok(()) };
