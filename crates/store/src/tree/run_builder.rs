@@ -19,6 +19,8 @@ pub struct RunBuilder {
     run: Run,
     /// [`Writer::room_to_merge`] after the last segment, since data may have taken space meanwhile.
     room_left: Option<usize>,
+    /// The length of the keys of all rows that it removes.
+    pub removed_key_bytes: usize,
 }
 
 impl RunBuilder {
@@ -46,6 +48,7 @@ impl RunBuilder {
     pub fn count_removal(&mut self, older: &mut Older, key: &[u8]) -> Result<bool, KvError> {
         let bytes = older.row_bytes(key)?;
         self.run.removes_large += bytes.filter(|bytes| *bytes >= LARGE_ROW).unwrap_or(0);
+        self.removed_key_bytes += bytes.map_or(0, |_| key.len());
         Ok(bytes.is_some())
     }
 

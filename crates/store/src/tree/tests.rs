@@ -300,17 +300,26 @@ fn a_checkpoint_that_removes_much_leaves_the_merges_to_small_commits() {
 
 #[test]
 fn the_space_of_removed_rows_comes_back_however_well_they_compress() {
-    let base = TreeBase::open(SimDisk::new().kv, 10_000).unwrap();
-    let key = |i: u32| [&9u64.to_be_bytes()[..], &[b'k'; 400], &i.wrapping_mul(2_654_435_761).to_be_bytes()].concat();
-    let sizes = [Some(&b"value"[..]), None].map(|value| {
-        let mut overlay = Overlay::default();
-        (0..100_000).for_each(|i| overlay.set(Table::Omap, &key(i), value));
-        base.apply(&overlay, Mark::first()).unwrap();
-        while base.tidy(None).unwrap() {}
-        base.refresh().unwrap();
-        base.visible().version.bytes()
-    });
-    assert!(sizes[1] < sizes[0] / 10, "{sizes:?}");
+    const ROWS: u32 = 20_000;
+    for (key_len, value_len, at_once) in [(400, 5, ROWS), (400, 5, 200), (0, 2000, ROWS)] {
+        let base = TreeBase::open(SimDisk::new().kv, 10_000).unwrap();
+        let (prefix, value) = ([&9u64.to_be_bytes()[..], &vec![b'k'; key_len]].concat(), vec![b'v'; value_len]);
+        let key = |i: u32| [&prefix[..], &i.wrapping_mul(2_654_435_761).to_be_bytes()].concat();
+        let change = |rows: std::ops::Range<u32>, value: Option<&[u8]>| {
+            let mut overlay = Overlay::default();
+            rows.for_each(|i| overlay.set(Table::Omap, &key(i), value));
+            base.apply(&overlay, Mark::first()).unwrap();
+            while base.tidy(None).unwrap() {}
+            base.refresh().unwrap();
+            base.visible().version.bytes()
+        };
+        change(0..ROWS, Some(&value));
+        compact(&base).unwrap();
+        let full = change(0..0, None);
+        let sizes: Vec<u64> = (0..ROWS).step_by(at_once as usize).map(|i| change(i..i + at_once, None)).collect();
+        let left = sizes[sizes.len() - 1];
+        assert!(left < full / 10, "{left} of {full} bytes; keys of {key_len}, {at_once} at once");
+    }
 }
 
 #[test]

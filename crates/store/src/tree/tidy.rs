@@ -59,7 +59,7 @@ impl Writer {
             self.unmerged = 0;
             return Ok(false);
         }
-        // That is only an estimate, and far too low for rows that compress well. A merge that has got this far is finished.
+        // That is only an estimate, and too low for values that compress well. So merges go on until the next checkpoint.
         self.unmerged = self.unmerged.saturating_sub(STEP_BYTES).max(next.is_merging().into());
         self.commit(next).map(|()| true)
     }

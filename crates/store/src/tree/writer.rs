@@ -151,10 +151,11 @@ impl Writer {
         let mut next = Version { mark, ..Version::clone(&self.durable) };
         next.usage.add(changes);
         self.manifest_growth = next.usage.bytes_of_changes().saturating_sub(self.durable.usage.bytes_of_changes());
-        let added = self.run_of(changes, &mut next.dropped)?;
+        let (added, removed_key_bytes) = self.run_of(changes, &mut next.dropped)?;
         // What is removed counts with its size, or a device that was full of metadata would stay full when all of it was
-        // removed: only merges give the space back, and nothing would continue them.
-        self.unmerged += next.removed_by(&added) as usize;
+        // removed: only merges give the space back, and nothing would continue them. Merges count rows as they are in
+        // memory, where keys that begin alike are many times as long as on the disk.
+        self.unmerged += (next.removed_by(&added) as usize).max(removed_key_bytes);
         let bytes = added.bytes() as usize;
         if bytes > 0 {
             next.runs.insert(0, added);
@@ -178,8 +179,8 @@ impl Writer {
     }
 
     /// Writes the rows of an overlay. Omaps that it drops go to `left_out` if there is no space to remove their rows, or
-    /// if they are so large that merging all runs is worth it.
-    fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<Run, KvError> {
+    /// if they are so large that merging all runs is worth it. Also returns the length of the keys that it removes.
+    fn run_of(&mut self, changes: &Overlay, left_out: &mut BTreeSet<u64>) -> Result<(Run, usize), KvError> {
         let mut run = RunBuilder::default();
         let (storage, before) = (self.storage.clone(), self.durable.clone());
         let mut older = Older::new(&storage, before.clone(), 0);
@@ -218,7 +219,8 @@ impl Writer {
             }
             left_out.extend(dropped.left_out());
         }
-        run.finish(self)
+        let removed_key_bytes = run.removed_key_bytes;
+        Ok((run.finish(self)?, removed_key_bytes))
     }
 
     /// Continues all merges, after a run of this size was added; `false` if there is no space to continue any.
