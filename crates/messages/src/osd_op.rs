@@ -98,6 +98,14 @@ impl MOSDOp {
         self.ops.iter().map(of).sum()
     }
 
+    /// Lets go of the buffer in which a small request has arrived with others. That is far larger than what
+    /// [`Self::memory_needed`] counts.
+    pub fn copy_small_data(&mut self) {
+        if self.ops.iter().map(|op| op.indata.len()).sum::<usize>() < DataSegment::SHARED_MIN {
+            self.ops.iter_mut().for_each(|op| op.indata = Bytes::copy_from_slice(&op.indata));
+        }
+    }
+
     /// Whether it reads without a length, or with one that most likely stands for the whole object.
     pub fn reads_whole_object(&self) -> bool {
         self.ops.iter().any(|o| match (o.op, &o.args) {

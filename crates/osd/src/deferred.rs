@@ -32,8 +32,11 @@ pub(crate) struct DeferredMessages {
 }
 
 impl DeferredMessages {
-    pub fn push(&mut self, conn: ConnId, msg: Message, arrived: Now) {
+    pub fn push(&mut self, conn: ConnId, mut msg: Message, arrived: Now) {
         if self.messages.len() < MESSAGES_MAX {
+            if let Body::MOSDOp(op) = &mut msg.body {
+                op.copy_small_data();
+            }
             self.client_bytes += client_bytes(&msg);
             self.messages.push(DeferredMessage { conn, msg, arrived });
         } else {
@@ -118,4 +121,21 @@ impl DeferredMessages {
 
 fn client_bytes(msg: &Message) -> u64 {
     if let Body::MOSDOp(op) = &msg.body { op.memory_needed() } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use messages::MOSDOp;
+    use types::{OsdOp, op};
+
+    use super::*;
+
+    #[test]
+    fn a_small_write_does_not_keep_the_buffer_in_which_it_has_arrived() {
+        let (mut deferred, buffer) = (DeferredMessages::default(), bytes::Bytes::from(vec![7; 64 << 10]));
+        let ops = vec![OsdOp::extent(op::WRITE, 0, 4096, buffer.slice(..4096))];
+        let now = Now { mono: std::time::Duration::ZERO, wall: types::UTime::ZERO };
+        deferred.push(ConnId(1), Message::new(MOSDOp { ops, ..MOSDOp::default() }), now);
+        assert!(buffer.is_unique() && deferred.client_bytes >= 4096);
+    }
 }

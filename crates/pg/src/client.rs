@@ -66,6 +66,7 @@ pub(crate) struct ClientOp {
     /// What it holds in memory.
     pub share: Share,
     pub trace: Box<Trace>,
+    pub has_waited: bool,
 }
 
 impl ClientOp {
@@ -94,6 +95,7 @@ impl ClientOp {
             lock: Lock::None,
             share,
             trace,
+            has_waited: false,
         }
     }
 
@@ -138,6 +140,9 @@ impl ClientOp {
 
     pub fn delayed(&mut self, now: Now, why: &'static str) {
         self.trace.mark(now, Event::Delayed(why));
+        if !std::mem::replace(&mut self.has_waited, true) {
+            self.msg.copy_small_data();
+        }
     }
 
     /// Whether it wants an error rather than to wait when there is no space, or frees space.

@@ -62,6 +62,13 @@ pub(crate) fn trim_heap() {
     unsafe { mi_collect(true) };
 }
 
+/// Lets other threads have the calling thread's empty pages. Otherwise it keeps one for each size of block that it has used:
+/// 6 MiB for those between 10 and 80 KiB alone.
+pub(crate) fn release_thread_pages() {
+    // SAFETY: it touches no block that is in use.
+    unsafe { mi_collect(false) };
+}
+
 /// For `#[global_allocator]`.
 #[derive(Debug)]
 pub struct Allocator;
@@ -187,6 +194,40 @@ mod tests {
                 blocks.push((block as usize, layout, fill));
             }
             release_unused_memory();
+        }
+    }
+
+    /// How many of mimalloc's pages the calling thread has for blocks of more than 10 KiB.
+    fn medium_pages() -> usize {
+        use std::ffi::c_void;
+
+        use libmimalloc_sys::{mi_heap_area_t, mi_theap_get_default, mi_theap_t};
+
+        type Visit = extern "C" fn(*const c_void, &mi_heap_area_t, *mut c_void, usize, &mut usize) -> bool;
+        unsafe extern "C" {
+            fn mi_theap_visit_blocks(heap: *const mi_theap_t, each_block: bool, visit: Visit, n: &mut usize) -> bool;
+        }
+        extern "C" fn count(_: *const c_void, page: &mi_heap_area_t, _: *mut c_void, _: usize, n: &mut usize) -> bool {
+            *n += usize::from(page.block_size > 10 << 10);
+            true
+        }
+        let mut pages = 0;
+        // SAFETY: these are the calling thread's own pages.
+        unsafe { mi_theap_visit_blocks(mi_theap_get_default(), false, count, &mut pages) };
+        pages
+    }
+
+    #[test]
+    fn a_thread_of_a_pool_keeps_no_pages_for_the_buffers_of_its_earlier_jobs() {
+        let (pool, (results, done)) = (crate::background::Pool::new("test", 1).unwrap(), std::sync::mpsc::channel());
+        for kib in (12..=80).step_by(4) {
+            let results = results.clone();
+            // SAFETY: any size may be asked for.
+            pool.spawn(move || results.send((unsafe { mi_malloc(kib << 10) } as usize, medium_pages())).unwrap());
+            let (block, pages) = done.recv().unwrap();
+            // SAFETY: it is not used.
+            unsafe { mi_free(block as *mut _) };
+            assert!((1..=4).contains(&pages), "{pages} pages at {kib} KiB");
         }
     }
 

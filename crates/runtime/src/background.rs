@@ -6,18 +6,22 @@ use std::thread::JoinHandle;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
+use crate::allocator;
 use crate::run::RuntimeConfig;
 
 /// Threads for jobs that block. They are started as they are needed.
 pub(crate) struct Pool(Option<Runtime>);
 
 impl Pool {
-    fn new(name: &str, threads: usize) -> io::Result<Self> {
+    pub fn new(name: &str, threads: usize) -> io::Result<Self> {
         Builder::new_current_thread().max_blocking_threads(threads.max(1)).thread_name(name).build().map(Some).map(Self)
     }
 
     pub fn spawn(&self, job: impl FnOnce() + Send + 'static) {
-        self.0.as_ref().expect("it is there until the pool is dropped").spawn_blocking(job);
+        self.0.as_ref().expect("it is there until the pool is dropped").spawn_blocking(|| {
+            job();
+            allocator::release_thread_pages();
+        });
     }
 }
 

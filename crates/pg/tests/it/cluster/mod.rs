@@ -108,7 +108,7 @@ pub struct Cluster {
     pub unreachable: SortedSet<OsdId>,
     pub client: Arc<Session>,
     last_tid: u64,
-    sent: BTreeMap<u64, MOSDOp>,
+    pub sent: BTreeMap<u64, MOSDOp>,
     /// All messages to clients.
     pub replies: Vec<Message>,
     /// Backoffs that the client has not confirmed, with the OSDs that asked for them.
