@@ -99,9 +99,10 @@ impl MOSDOp {
     }
 
     /// Lets go of the buffer in which a small request has arrived with others. That is far larger than what
-    /// [`Self::memory_needed`] counts.
+    /// [`Self::memory_needed`] counts. An attachment refers to the data where it is, so then that stays.
     pub fn copy_small_data(&mut self) {
-        if self.ops.iter().map(|op| op.indata.len()).sum::<usize>() < DataSegment::SHARED_MIN {
+        let len: usize = self.ops.iter().map(|op| op.indata.len()).sum();
+        if len < DataSegment::SHARED_MIN && self.attachment.0.is_none() {
             self.ops.iter_mut().for_each(|op| op.indata = Bytes::copy_from_slice(&op.indata));
         }
     }

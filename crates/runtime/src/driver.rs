@@ -322,7 +322,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
 
     // ---- Inputs and effects --------------------------------------------------------------------
 
-    /// Handles all pending inputs, but those from workers and parked ones only for one time slice.
+    /// Handles all pending inputs, but those from workers and those that had to wait only for one time slice.
     fn settle(&mut self) {
         let mut slice = TimeSlice::default();
         while let Some(input) = self.shell.next_input(self.mono, self.disk.reader()) {

@@ -196,15 +196,17 @@ impl<N: Node> Shell<N> {
         self.lending.receive(worker, reports);
     }
 
-    /// Holds back what workers have reported and what is parked, or ends that, so that a driver can do other work in between.
+    /// Holds back what workers have reported, what is parked and what has waited for a prefetch, or ends that, so that a driver
+    /// can do other work in between.
     pub fn pause_reports(&mut self, is_paused: bool) {
         self.lending.set_paused(is_paused);
         self.parked.set_paused(is_paused);
+        self.prefetching.set_paused(is_paused);
     }
 
     /// How many sessions have messages that are held back.
     pub fn paused_sessions(&self) -> usize {
-        self.lending.paused_sessions() + self.parked.paused_sessions()
+        self.lending.paused_sessions() + self.parked.paused_sessions() + self.prefetching.paused_sessions()
     }
 
     /// What to pass to a worker. To be called for each after each turn.

@@ -7,18 +7,22 @@
 //! Invariants:
 //! - The messages of a connection stay in order, except for pings, and come before its end. To the node, a prefetch is like
 //!   a slow network.
-//! - Of a client, only requests are held, and they count against the node's room. When it disconnects, they are dropped
-//!   from the first one on that is not compressed yet: the node would have to compress all of them at once.
+//! - Of a client, only requests and its answers to backoffs are held, and they count against the node's room. When it
+//!   disconnects, they are dropped from the first one on that is not compressed yet: the node would have to compress all of
+//!   them at once.
+//! - Messages that are ready go one at a time, and their connections take turns. The driver can pause that, since hundreds
+//!   may have gathered.
 //! - After [`HELD_MAX`], a message no longer waits for the disk: the node does. Otherwise an OSD whose disk hangs would
 //!   look healthy.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use messages::{Attachment, Body, MOSDOp, Message};
 use node::{ConnId, Endpoint, Input, Token};
 use os::{Access, Payload, Residency};
+use types::{EntityName, HObject};
 
 use crate::Effect;
 use crate::precompression::Precompression;
@@ -81,8 +85,11 @@ impl Held {
 /// See the file's documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetching {
-    /// No queue is empty, and the first message in each is not ready.
+    /// No queue is empty.
     held: BTreeMap<ConnId, VecDeque<Held>>,
+    /// Includes each connection whose first message is ready, and none twice.
+    turns: VecDeque<ConnId>,
+    is_paused: bool,
     next_number: u64,
     /// Inputs that the node gets before any others.
     released: VecDeque<Input>,
@@ -95,7 +102,7 @@ pub(crate) struct Prefetching {
     requests: usize,
     bytes: u64,
     /// The sessions with other OSDs. What they send is limited by what their clients may.
-    osds: BTreeSet<ConnId>,
+    osds: BTreeMap<ConnId, EntityName>,
 }
 
 impl Prefetching {
@@ -110,7 +117,7 @@ impl Prefetching {
     ) -> Option<Input> {
         match &input {
             Input::Connected { conn, via: Endpoint::Cluster, peer, .. } if peer.name.is_osd() => {
-                _ = self.osds.insert(*conn)
+                _ = self.osds.insert(*conn, peer.name)
             }
             Input::Reset { conn } => _ = self.osds.remove(conn),
             _ => {}
@@ -130,8 +137,8 @@ impl Prefetching {
             _ if self.held.is_empty() => return Some(input),
             // librados sends them every few seconds while it has a watch, and they ask for nothing.
             Input::Message { msg: Message { body: Body::MPing(_), .. }, .. } => return Some(input),
-            // A new session between OSDs may replace any other.
-            Input::Connected { via: Endpoint::Cluster, .. } => self.release_all_of_osds(),
+            // A new session with an OSD may replace any other with it.
+            Input::Connected { conn, via: Endpoint::Cluster, .. } => self.release_all_of_peer(conn),
             Input::Reset { conn } => {
                 self.release_while(conn, |held| held.cost.is_none() || !held.awaits_compression);
                 self.drop_held(conn);
@@ -147,8 +154,8 @@ impl Prefetching {
 
     fn may_hold(&self, conn: ConnId, via: Endpoint, msg: &Message) -> bool {
         match via {
-            Endpoint::Public => matches!(msg.body, Body::MOSDOp(_)),
-            _ => self.osds.contains(&conn),
+            Endpoint::Public => matches!(msg.body, Body::MOSDOp(_) | Body::MOSDBackoff(_)),
+            _ => self.osds.contains_key(&conn),
         }
     }
 
@@ -162,6 +169,7 @@ impl Prefetching {
     ) {
         let cost = match &msg.body {
             Body::MOSDOp(m) if via == Endpoint::Public => Some(cost_of(m)),
+            Body::MOSDBackoff(m) if via == Endpoint::Public => Some((name_len(&m.begin) + name_len(&m.end)) as u64),
             _ => None,
         };
         self.next_number += 1;
@@ -200,7 +208,30 @@ impl Prefetching {
         if self.released.is_empty() {
             self.released_payloads.clear();
         }
+        while self.released.is_empty()
+            && !self.is_paused
+            && let Some(conn) = self.turns.pop_front()
+        {
+            self.release_first_if(conn, Held::is_ready);
+            self.note_ready(conn);
+        }
         self.released.pop_front()
+    }
+
+    /// A pause begins only if messages are ready.
+    pub fn set_paused(&mut self, is_paused: bool) {
+        self.is_paused = is_paused && !self.turns.is_empty();
+    }
+
+    pub fn paused_sessions(&self) -> usize {
+        if self.is_paused { self.turns.len() } else { 0 }
+    }
+
+    /// Gives a connection a turn if its first message is ready.
+    fn note_ready(&mut self, conn: ConnId) {
+        if self.held.get(&conn).and_then(VecDeque::front).is_some_and(Held::is_ready) && !self.turns.contains(&conn) {
+            self.turns.push_back(conn);
+        }
     }
 
     /// A prefetch has ended. Its message may be gone.
@@ -213,7 +244,7 @@ impl Prefetching {
         self.compression.done(id);
         if let Some(held) = self.find(id) {
             held.awaits_compression = false;
-            self.release_while(id.conn, Held::is_ready);
+            self.note_ready(id.conn);
         }
     }
 
@@ -225,14 +256,14 @@ impl Prefetching {
     /// Releases the messages whose prefetch has ended, unless what it has read shows that they need more.
     pub fn go_on(&mut self, store: &dyn Residency, accesses: Accesses) {
         while let Some(id) = self.finished.pop() {
-            let Some(held) = self.find(id) else { continue };
+            let Some(held) = self.find(id).filter(|held| held.awaits_disk) else { continue };
             let mut new = accesses(&held.msg);
             new.retain(|access| !held.seen.contains(access));
             let missing = missing_of(&new, store);
             held.seen.extend(new);
             held.awaits_disk = !missing.is_empty();
             match missing.is_empty() {
-                true => self.release_while(id.conn, Held::is_ready),
+                true => self.note_ready(id.conn),
                 false => self.started.push_back((PrefetchId(Requester::Message(id)), missing)),
             }
         }
@@ -252,22 +283,28 @@ impl Prefetching {
     }
 
     fn release_while(&mut self, conn: ConnId, may_go: impl Fn(&Held) -> bool) {
-        let Some(queue) = self.held.get_mut(&conn) else { return };
-        while let Some(held) = queue.pop_front_if(|held| may_go(held)) {
-            if let Some(cost) = held.cost {
-                (self.requests, self.bytes) = (self.requests - 1, self.bytes - cost);
-            }
-            self.released_payloads.extend(held.payloads);
-            self.released.push_back(Input::Message { conn, via: held.via, msg: held.msg });
-        }
+        while self.release_first_if(conn, &may_go) {}
+    }
+
+    fn release_first_if(&mut self, conn: ConnId, may_go: impl Fn(&Held) -> bool) -> bool {
+        let Some(queue) = self.held.get_mut(&conn) else { return false };
+        let Some(held) = queue.pop_front_if(|held| may_go(held)) else { return false };
         if queue.is_empty() {
             self.held.remove(&conn);
         }
+        if let Some(cost) = held.cost {
+            (self.requests, self.bytes) = (self.requests - 1, self.bytes - cost);
+        }
+        self.released_payloads.extend(held.payloads);
+        self.released.push_back(Input::Message { conn, via: held.via, msg: held.msg });
+        true
     }
 
-    fn release_all_of_osds(&mut self) {
-        for conn in self.held.keys().copied().collect::<Vec<_>>() {
-            self.release_while(conn, |held| held.via != Endpoint::Public);
+    /// Releases the messages of all sessions with the OSD at the other end of this one.
+    fn release_all_of_peer(&mut self, conn: ConnId) {
+        let is_same = |other: &ConnId| self.osds.get(other).is_some_and(|name| self.osds.get(&conn) == Some(name));
+        for other in self.held.keys().copied().filter(is_same).collect::<Vec<_>>() {
+            self.release_while(other, |_| true);
         }
     }
 
@@ -280,24 +317,27 @@ impl Prefetching {
         self.held
             .values()
             .filter_map(VecDeque::front)
-            .filter(|held| !held.awaits_compression)
+            .filter(|held| held.awaits_disk && !held.awaits_compression)
             .map(|held| held.since + HELD_MAX)
             .min()
     }
 
     pub fn wake(&mut self, now: Duration) {
         for conn in self.held.keys().copied().collect::<Vec<_>>() {
-            self.release_while(conn, |held| {
-                held.is_ready() || !held.awaits_compression && held.since + HELD_MAX <= now
-            });
+            let late = self.held.get_mut(&conn).into_iter().flatten().take_while(|held| held.since + HELD_MAX <= now);
+            late.for_each(|held| held.awaits_disk = false);
+            self.note_ready(conn);
         }
     }
 }
 
 /// Includes the parts of a request whose size the node has not checked yet.
 fn cost_of(m: &MOSDOp) -> u64 {
-    let names = m.hobj.oid.len() + m.hobj.key.len() + m.hobj.nspace.len();
-    m.memory_needed() + (names + size_of_val(&m.snaps[..]) + size_of_val(&m.ops[..])) as u64
+    m.memory_needed() + (name_len(&m.hobj) + size_of_val(&m.snaps[..]) + size_of_val(&m.ops[..])) as u64
+}
+
+fn name_len(object: &HObject) -> usize {
+    object.oid.len() + object.key.len() + object.nspace.len()
 }
 
 /// The accesses from the first one on for which the store would wait. The prefetch looks at the rest.
@@ -307,9 +347,9 @@ fn missing_of(accesses: &[Access], store: &dyn Residency) -> Vec<Access> {
 
 #[cfg(test)]
 mod tests {
-    use messages::{MOSDRepOp, MPing};
+    use messages::{BackoffOp, MOSDBackoff, MOSDRepOp, MPing};
     use os::{AccessKind, Coll};
-    use types::{EntityName, HObject, OsdOp, op};
+    use types::{OsdOp, op};
 
     use super::*;
 
@@ -343,7 +383,10 @@ mod tests {
 
     /// 4 MiB for the objects whose names end with `large`, and for all writes from OSDs.
     fn payloads(msg: &Message) -> Vec<Payload> {
-        let is_small = matches!(&msg.body, Body::MOSDOp(m) if !m.hobj.oid.as_bytes().ends_with(b"large"));
+        let is_small = match &msg.body {
+            Body::MOSDOp(m) => !m.hobj.oid.as_bytes().ends_with(b"large"),
+            other => !matches!(other, Body::MOSDRepOp(_)),
+        };
         let payload = || Payload {
             coll: Coll::Meta,
             oid: object("").into(),
@@ -466,8 +509,6 @@ mod tests {
         p.wake(NOW + HELD_MAX);
         assert_eq!((released(&mut p).len(), p.next_deadline()), (0, None));
         p.compressed(id);
-        assert_eq!((released(&mut p).len(), p.next_deadline()), (0, Some(NOW + HELD_MAX)));
-        p.wake(NOW + HELD_MAX);
         let request = p.next_released();
         assert_eq!((released(&mut p), data.strong_count()), (vec!["a".to_owned()], 1));
         drop(request);
@@ -477,7 +518,7 @@ mod tests {
     #[test]
     fn clients_take_turns_at_compression_and_osds_do_not_wait_for_them() {
         let mut p = Prefetching::default();
-        p.osds.insert(ConnId(9));
+        p.osds.insert(ConnId(9), EntityName::osd(1));
         [1, 1, 1, 2, 2].into_iter().for_each(|conn| assert!(!write(&mut p, conn, "large")));
         for conn in [1, 2, 1, 2, 1] {
             let (id, _) = p.compression.start().unwrap();
@@ -488,6 +529,48 @@ mod tests {
             p.compressed(id);
             assert_eq!(released(&mut p), ["large"]);
         }
+    }
+
+    #[test]
+    fn messages_that_are_ready_take_turns_and_can_be_paused() {
+        let mut p = Prefetching::default();
+        let writes = [(1, "cold1"), (1, "a"), (1, "b"), (2, "cold2"), (2, "c")];
+        writes.into_iter().for_each(|(conn, name)| assert!(!write(&mut p, conn, name)));
+        while let Some((id, _)) = p.next_started() {
+            done(&mut p, id, &accesses);
+        }
+        assert!(p.next_released().is_some());
+        p.set_paused(true);
+        assert!(released(&mut p).is_empty() && p.paused_sessions() == 2 && p.next_deadline().is_none());
+        assert_eq!([write(&mut p, 1, "d"), write(&mut p, 3, "e")], [false, true]);
+        p.set_paused(false);
+        assert_eq!(released(&mut p), ["cold2", "a", "c", "b", "d"]);
+    }
+
+    #[test]
+    fn the_node_is_not_left_to_compress_because_another_osd_connects_or_a_client_confirms_a_backoff() {
+        let mut p = Prefetching::default();
+        let admit = |p: &mut Prefetching, input| p.admit(NOW, &Store, &|_| Vec::new(), &payloads, input);
+        let connect = |conn, osd| {
+            let (addrs, entity, caps) = Default::default();
+            let peer = node::Peer { name: EntityName::osd(osd), addrs, features: 0, global_id: 0, entity, caps };
+            Input::Connected { conn: ConnId(conn), via: Endpoint::Cluster, peer, incoming: true }
+        };
+        admit(&mut p, connect(1, 1));
+        admit(&mut p, Input::Message { conn: ConnId(1), via: Endpoint::Cluster, msg: MOSDRepOp::default().into() });
+        // The new session, and then also the write in the one that it may replace.
+        let counts = [connect(2, 2), connect(3, 1)].map(|input| (admit(&mut p, input), released(&mut p).len()).1);
+        assert_eq!(counts, [1, 2]);
+
+        assert!(!write(&mut p, 4, "large"));
+        let (pgid, begin, end) = Default::default();
+        let msg = MOSDBackoff { pgid, map_epoch: 1, op: BackoffOp::AckBlock, id: 1, begin, end }.into();
+        assert!(admit(&mut p, Input::Message { conn: ConnId(4), via: Endpoint::Public, msg }).is_none());
+        assert!(released(&mut p).is_empty());
+        while let Some((id, _)) = p.compression.start() {
+            p.compressed(id);
+        }
+        assert_eq!((released(&mut p).len(), p.room(1000)), (2, 1000));
     }
 
     #[test]

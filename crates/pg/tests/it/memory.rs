@@ -148,6 +148,7 @@ fn a_small_write_that_waits_does_not_keep_the_buffer_in_which_it_has_arrived() {
     c.settle();
     assert!(buffer.is_unique());
     c.unhold();
+    c.settle();
     let tid = c.send_op(c.leader(), "o0", get());
     c.settle();
     assert_eq!(c.take_reply(tid).unwrap(), "\"yy\"");

@@ -117,6 +117,41 @@ fn the_disk_gets_several_prefetches_at_once_and_other_clients_go_on() {
 }
 
 #[test]
+fn slow_requests_that_have_gathered_behind_a_prefetch_do_not_hold_up_another_client() {
+    const MANY: [(u64, &str); 100] = {
+        let mut requests = [(2, "warm"); 100];
+        requests[0] = (1, "cold");
+        requests
+    };
+    for workers in [0, 1] {
+        let (barrier, (_completions, queue)) = (Arc::new(Barrier::new(2)), completions());
+        let disk = ColdDisk(MemStore::new(), barrier.clone(), Arc::default());
+        let server = Start { workers, ..Start::new(EntityName::osd(0), Endpoint::Public) }.run_on(
+            move || (disk, queue),
+            |report| {
+                move |input, _| {
+                    if let Input::Message { msg, .. } = input {
+                        report.send(msg.tid.to_string()).unwrap();
+                        std::thread::sleep(Duration::from_millis(10));
+                    }
+                }
+            },
+        );
+        let busy = client(&server, 10, &MANY);
+        barrier.wait();
+        // By the time that this arrives, so have the others.
+        let first = client(&server, 11, &[(3, "warm")]);
+        assert_eq!(server.next(), "3");
+        barrier.wait();
+        assert_eq!(server.next(), "1");
+        let other = client(&server, 12, &[(4, "warm")]);
+        let order: Vec<String> = MANY.iter().map(|_| server.next()).collect();
+        assert!(order[..90].contains(&"4".to_owned()), "{order:?}");
+        assert_eq!([busy, first, other, server].map(Running::stop), [7; 4]);
+    }
+}
+
+#[test]
 fn a_prefetch_does_not_wait_for_reads_of_data() {
     let (disk, (_completions, queue)) =
         (ColdDisk(MemStore::new(), Barrier::new(1).into(), Arc::default()), completions());
