@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cli::args::{StoreArg, StoreCommand};
+use cli::disk::TemporaryLinks;
 use cli::read_progress::ReadProgress;
 use os::{Coll, ObjectRead, Transaction};
 use store::{Depth, DevicePaths, OpenError, Options, Store, Superblock, SuperblockError};
@@ -101,6 +102,9 @@ pub fn store_dir(dir: &Path) -> Result<PathBuf> {
             device.display()
         );
     }
+    if !dir.is_dir() && store::identify(dir).is_some() {
+        bail!("{} is a disk, which only `list` and `export` take: use its OSD's folder", dir.display());
+    }
     bail!("no store in {}: use an OSD's folder, such as spirula-data/osd.0", dir.display())
 }
 
@@ -164,8 +168,10 @@ fn open_read_only(at: &StoreArg) -> Result<Store> {
 }
 
 /// The same; if the log is damaged and `may_lose_writes`, in the state before the damage. Says whether that is the case.
+/// It also opens a disk whose OSD is gone.
 fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<(Store, bool)> {
-    let dir = store_of(at)?;
+    let links = TemporaryLinks::to(&at.dir)?;
+    let dir = links.as_ref().map_or_else(|| store_of(at), |links| Ok(links.folder().to_owned()))?;
     match Store::open_read_only(&dir, Options::default()) {
         Err(OpenError::Wal(e)) if e.spares_earlier_transactions() => {
             let why = types::error_chain(&e);
@@ -177,7 +183,7 @@ fn open_what_is_left(at: &StoreArg, may_lose_writes: bool) -> Result<(Store, boo
         }
         opened => opened.map(|store| (store, false)),
     }
-    .map_err(|e| cannot_open(&dir, e))
+    .map_err(|e| cannot_open(if links.is_some() { &at.dir } else { &dir }, e))
 }
 
 /// Opens a store to change it, and returns it with the result of `check`. Neither a preview nor a command that `check` refuses

@@ -39,11 +39,15 @@ pub fn list_pgs(store: &Store) -> Result<i32> {
             objects += 1;
             Ok(())
         });
-        let state = |deleting: bool| if deleting { "being removed" } else { "" };
         match (counted, export_import::summary(id, store)) {
             (Ok(()), Ok(s)) => {
                 let update = s.info.last_update.to_string();
-                let state = if s.info.is_incomplete() { "being backfilled" } else { state(s.deleting) };
+                // A copy that is being removed is incomplete, too.
+                let state = match (s.deleting, s.info.is_incomplete()) {
+                    (true, _) => "being removed",
+                    (_, true) => "being backfilled",
+                    _ => "",
+                };
                 cli::say!("{:<10} {objects:>8} {update:>14} {:>8} {:>8}  {state}", id.to_string(), s.epoch, s.missing);
             }
             (Err(e), _) => cli::say!("{:<10} cannot list its objects: {e}", id.to_string()),

@@ -61,6 +61,9 @@ def a_replaced_disk_does_not_come_back(d: Deployment) -> None:
     d.wait_clean()
     line = host.refused("disk", "replace", f"osd.{osd}", old)
     assert f"has old data of osd.{osd}" in line, line
+    if d.net.disks:
+        pg = host.spirula("store", "list", "--dir", old).splitlines()[1].split()[0]
+        host.spirula("store", "export", "--dir", old, pg, "/mnt/exported")
     host.spirula("stop", f"osd.{osd}")
     host.ok("find", "/mnt/folder", "-mindepth", "1", "-delete")
     host.spirula("disk", "replace", f"osd.{osd}", "/mnt/folder")
@@ -121,6 +124,8 @@ def a_faster_disk_is_given_up(d: Deployment) -> None:
     for _ in range(2):
         host.spirula("disk", "replace", f"osd.{osd}", new, "--no-db")
         d.wait_clean()
+    line = host.refused("store", "list", "--dir", old)
+    assert "cannot be read without its block.wal" in line, line
     files = host.ok("ls", f"/var/lib/ceph/osd/ceph-{osd}").split()
     assert "block.wal" in files and "block.db" not in files, files
     host.spirula("disk", "rm", f"osd.{osd}")

@@ -365,7 +365,7 @@ pub enum StoreCommand {
 /// A stopped OSD's store.
 #[derive(Debug, clap::Args)]
 pub struct StoreArg {
-    /// The OSD's folder, such as spirula-data/osd.0
+    /// The OSD's folder, such as spirula-data/osd.0; for list and export also a disk
     #[arg(long)]
     pub dir: PathBuf,
 }

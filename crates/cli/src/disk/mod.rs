@@ -15,7 +15,7 @@ use store::Role;
 
 pub(crate) use self::add::other_host;
 use self::faster::FasterArgs;
-pub use self::relink::{LAST_BLOCK, relink};
+pub use self::relink::{LAST_BLOCK, TemporaryLinks, relink};
 use crate::host::Root;
 
 #[derive(Debug, Subcommand)]

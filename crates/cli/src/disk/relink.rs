@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use store::Role;
+use store::{Identity, Role};
 
 use super::{place, scan};
 use crate::osd_folder::written_uuid;
@@ -86,6 +86,61 @@ fn relink_among(data: &Path, has_disk: bool, devices: &dyn Fn() -> Vec<PathBuf>)
     Ok(())
 }
 
+/// A folder with links to the devices of a store that no OSD's folder leads to any more. It is removed with this value.
+#[derive(Debug)]
+pub struct TemporaryLinks(PathBuf);
+
+impl TemporaryLinks {
+    /// `None` if `disk` has no part of a store.
+    ///
+    /// # Errors
+    /// If it is not the main device, or another one is missing.
+    pub fn to(disk: &Path) -> Result<Option<Self>> {
+        Self::among(disk, &scan::devices)
+    }
+
+    fn among(disk: &Path, devices: &dyn Fn() -> Vec<PathBuf>) -> Result<Option<Self>> {
+        let Some(main) = store::identify(disk).filter(|_| !disk.is_dir()) else { return Ok(None) };
+        let name = disk.display();
+        if main.role != Role::Block {
+            bail!("{name} holds {main}: name the disk with its data");
+        }
+        let folder = std::env::temp_dir().join(format!("spirula-{}", crate::create::random_uuid()?));
+        std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        let links = Self(folder);
+        place::link(&std::path::absolute(disk)?, &links.0.join(Role::Block.link()))?;
+        for role in main.others.iter().copied() {
+            let is_its = |found: Identity| found.role == role && found.uuid == main.uuid && !found.is_outdated(&main);
+            let all: Vec<PathBuf> =
+                devices().into_iter().filter(|one| store::identify(one).is_some_and(is_its)).collect();
+            let found: Vec<&PathBuf> = all.iter().filter(|device| !scan::is_part_of_any(device, &all)).collect();
+            let link = role.link();
+            match found[..] {
+                [device] => place::link(device, &links.0.join(link))?,
+                [] => bail!("{name} cannot be read without its {link}, and no disk of this host has that: attach it"),
+                [first, second, ..] => {
+                    bail!(
+                        "both {} and {} have the {link} of {name}: detach the copy",
+                        first.display(),
+                        second.display()
+                    )
+                }
+            }
+        }
+        Ok(Some(links))
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for TemporaryLinks {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
 fn remember_block(data: &Path) -> Result<()> {
     let last = data.join(LAST_BLOCK);
     match std::fs::read_link(data.join(Role::Block.link())).ok() {
@@ -118,6 +173,30 @@ mod tests {
     use types::Uuid;
 
     use super::*;
+
+    #[test]
+    fn a_disk_without_a_folder_gets_links_to_all_devices_of_its_store() {
+        let lab = std::env::temp_dir().join(format!("spirula-disk-temporary-{}", std::process::id()));
+        fs::create_dir_all(&lab).unwrap();
+        let [block, db, empty] = ["disk", "ssd", "empty"].map(|name| {
+            fs::File::create(lab.join(name)).unwrap().set_len(100 << 20).unwrap();
+            lab.join(name)
+        });
+        let devices = DevicePaths { block: block.clone(), db: Some(db.clone()), wal: None };
+        Store::mkfs_on(&devices, &lab.join("osd"), Uuid::from_random([1; 16]), [].into(), true).unwrap();
+        fs::remove_dir_all(lab.join("osd")).unwrap();
+        let all = || vec![empty.clone(), block.clone(), db.clone()];
+        let links = TemporaryLinks::among(&block, &all).unwrap().unwrap();
+        let folder = links.folder().to_owned();
+        let opens = Store::open_read_only(&folder, store::Options::default()).is_ok();
+        drop(links);
+        let is_store = [&empty, &lab].map(|place| TemporaryLinks::among(place, &all).unwrap().is_some());
+        let errors = [&block, &db].map(|disk| TemporaryLinks::among(disk, &Vec::new).unwrap_err().to_string());
+        let is_left = (folder.exists(), block.exists());
+        let _ = fs::remove_dir_all(&lab);
+        assert_eq!((opens, is_left, is_store), (true, (false, true), [false; 2]));
+        assert!(errors[0].contains("without its block.db") && errors[1].contains("name the disk"), "{errors:?}");
+    }
 
     #[test]
     fn disks_that_have_swapped_their_names_are_found() {

@@ -169,9 +169,10 @@ fn check_erasable(dir: &ClusterDir, cluster: &mut Cluster, id: i32, device: &Pat
     };
     let Some(why) = need().unwrap_or_else(|error| Some(format!("{error:#}"))) else { return Ok(()) };
     bail!(
-        "{0} would be erased, and the old disk of osd.{id} cannot be read without it, but {why}; nothing was changed; to keep \
-         it for `spirula store export`, use --no-db and --no-wal, or other devices; to give up its data, stop osd.{id}, run \
-         `spirula store wipe {0} --yes`, and name the devices with --db and --wal",
+        "{0} would be erased, and the old disk of osd.{id} cannot be read without it, but {why}; nothing was changed; move \
+         such PGs to another OSD first (`spirula store export`), or they go on without this copy; to keep the old disk \
+         readable, use --no-db and --no-wal, or other devices; to give up its data, stop osd.{id}, run `spirula store wipe \
+         {0} --yes`, and name the devices with --db and --wal",
         device.display()
     );
 }

@@ -195,8 +195,8 @@ fn part_before(pg: &PgCopy, at: &HObject) -> u64 {
 fn cannot_accept(pg: &PgCopy, why: &LoadError) -> String {
     let why = types::error_chain(why);
     format!(
-        "the copy of osd.{} was not accepted: {why}; repeat the command, or move what is readable to another OSD with \
-         `spirula store export --skip-unreadable`",
+        "the copy of osd.{} was not accepted: {why}; repeat the command, or stop that OSD and see what is damaged with \
+         `spirula store fsck`",
         pg.whoami
     )
 }
