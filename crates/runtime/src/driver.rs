@@ -245,8 +245,14 @@ impl<N: Node, D: Disk> Driver<N, D> {
         if self.control.take_inputs(|input| self.shell.push(input)) {
             self.settle();
         }
+        let mut has_prefetched = false;
         for internal in self.internal.take() {
+            has_prefetched |= matches!(internal, Internal::Prefetched(_));
             self.take_internal(internal);
+        }
+        // Not after each, so that they share a time slice.
+        if has_prefetched {
+            self.settle();
         }
         for done in self.completions.take() {
             self.complete(done);
@@ -329,6 +335,9 @@ impl<N: Node, D: Disk> Driver<N, D> {
             self.handle(input);
             if slice.is_over(self.mono) {
                 self.shell.pause_reports(true);
+                if slice.used(self.mono) >= DAEMON_TIME_SLICE {
+                    self.shell.pause_daemons();
+                }
             }
         }
         self.perform_all();
@@ -424,10 +433,7 @@ impl<N: Node, D: Disk> Driver<N, D> {
                 scattered.iter().for_each(|blocks| self.disk.defragment(blocks));
                 self.complete(done);
             }
-            Internal::Prefetched(id) => {
-                self.shell.prefetched(id);
-                self.settle();
-            }
+            Internal::Prefetched(id) => self.shell.prefetched(id),
         }
     }
 

@@ -67,7 +67,7 @@ use injected_bugs::Bug;
 use keys::{Admitted, Keys, Request, Verified};
 use lending::Lending;
 use parked::Parked;
-use prefetch::{Prefetching, Requester};
+use prefetch::{Pause, Prefetching, Requester};
 use worker::Report;
 
 /// A socket, numbered by the shell and never reused.
@@ -196,12 +196,20 @@ impl<N: Node> Shell<N> {
         self.lending.receive(worker, reports);
     }
 
-    /// Holds back what workers have reported, what is parked and what has waited for a prefetch, or ends that, so that a driver
-    /// can do other work in between.
+    /// Holds back what workers have reported, what is parked and clients' requests that have waited for a prefetch, or ends
+    /// that, so that a driver can do other work in between.
     pub fn pause_reports(&mut self, is_paused: bool) {
         self.lending.set_paused(is_paused);
         self.parked.set_paused(is_paused);
-        self.prefetching.set_paused(is_paused);
+        match is_paused {
+            true => self.prefetching.pause(Pause::Clients),
+            false => self.prefetching.end_pause(),
+        }
+    }
+
+    /// Extends that pause to the messages of other OSDs that have waited for a prefetch.
+    pub fn pause_daemons(&mut self) {
+        self.prefetching.pause(Pause::All);
     }
 
     /// How many sessions have messages that are held back.
@@ -289,7 +297,7 @@ impl<N: Node> Shell<N> {
             if let Some(input) = self.prefetching.next_released() {
                 return Some(input);
             }
-            let input = self.next_arrived(now)?;
+            let Some(input) = self.next_arrived(now) else { return self.prefetching.next_ready() };
             let accesses = |msg: &Message| self.node.accesses(store, msg);
             let payloads = |msg: &Message| self.node.payloads(msg);
             if let Some(input) = self.prefetching.admit(now, store.residency(), &accesses, &payloads, input) {

@@ -10,8 +10,8 @@
 //! - Of a client, only requests and its answers to backoffs are held, and they count against the node's room. When it
 //!   disconnects, they are dropped from the first one on that is not compressed yet: the node would have to compress all of
 //!   them at once.
-//! - Messages that are ready go one at a time, and their connections take turns. The driver can pause that, since hundreds
-//!   may have gathered.
+//! - Messages that are ready go one at a time. Their connections take turns, with each other and with new inputs. The driver
+//!   can pause that, since hundreds may have gathered.
 //! - After [`HELD_MAX`], a message no longer waits for the disk: the node does. Otherwise an OSD whose disk hangs would
 //!   look healthy.
 
@@ -82,6 +82,15 @@ impl Held {
     }
 }
 
+/// Whose messages stay held although they are ready.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pause {
+    #[default]
+    Nobody,
+    Clients,
+    All,
+}
+
 /// See the file's documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetching {
@@ -89,7 +98,9 @@ pub(crate) struct Prefetching {
     held: BTreeMap<ConnId, VecDeque<Held>>,
     /// Includes each connection whose first message is ready, and none twice.
     turns: VecDeque<ConnId>,
-    is_paused: bool,
+    pause: Pause,
+    /// The last input was a message that had become ready.
+    was_last: bool,
     next_number: u64,
     /// Inputs that the node gets before any others.
     released: VecDeque<Input>,
@@ -203,28 +214,41 @@ impl Prefetching {
         Some(Effect::Precompress { id: PrefetchId(Requester::Payloads(id)), payloads })
     }
 
-    /// The node must have handled the one before.
+    /// The next input that comes before a new one. The node must have handled the one before.
     pub fn next_released(&mut self) -> Option<Input> {
         if self.released.is_empty() {
             self.released_payloads.clear();
         }
-        while self.released.is_empty()
-            && !self.is_paused
-            && let Some(conn) = self.turns.pop_front()
-        {
-            self.release_first_if(conn, Held::is_ready);
+        self.released.pop_front().or_else(|| if std::mem::take(&mut self.was_last) { None } else { self.next_ready() })
+    }
+
+    /// The next message that is ready, if [`Self::next_released`] has none and there is no new input either.
+    pub fn next_ready(&mut self) -> Option<Input> {
+        while self.released.is_empty() {
+            let conn = self.turns.remove(self.turns.iter().position(|conn| !self.is_paused(*conn))?)?;
+            self.was_last = self.release_first_if(conn, Held::is_ready);
             self.note_ready(conn);
         }
         self.released.pop_front()
     }
 
     /// A pause begins only if messages are ready.
-    pub fn set_paused(&mut self, is_paused: bool) {
-        self.is_paused = is_paused && !self.turns.is_empty();
+    pub fn pause(&mut self, pause: Pause) {
+        if !self.turns.is_empty() {
+            self.pause = self.pause.max(pause);
+        }
+    }
+
+    pub fn end_pause(&mut self) {
+        self.pause = Pause::Nobody;
+    }
+
+    fn is_paused(&self, conn: ConnId) -> bool {
+        self.pause == Pause::All || self.pause == Pause::Clients && !self.osds.contains_key(&conn)
     }
 
     pub fn paused_sessions(&self) -> usize {
-        if self.is_paused { self.turns.len() } else { 0 }
+        self.turns.iter().filter(|conn| self.is_paused(**conn)).count()
     }
 
     /// Gives a connection a turn if its first message is ready.
@@ -416,7 +440,7 @@ mod tests {
             Input::Message { msg: Message { body: Body::MOSDOp(m), .. }, .. } => m.hobj.oid.to_string(),
             other => format!("{other:?}"),
         };
-        std::iter::from_fn(|| p.next_released()).map(name).collect()
+        std::iter::from_fn(|| p.next_released().or_else(|| p.next_ready())).map(name).collect()
     }
 
     #[test]
@@ -539,12 +563,26 @@ mod tests {
         while let Some((id, _)) = p.next_started() {
             done(&mut p, id, &accesses);
         }
-        assert!(p.next_released().is_some());
-        p.set_paused(true);
+        assert!(p.next_released().is_some() && p.next_released().is_none(), "a new input is next");
+        p.pause(Pause::Clients);
         assert!(released(&mut p).is_empty() && p.paused_sessions() == 2 && p.next_deadline().is_none());
         assert_eq!([write(&mut p, 1, "d"), write(&mut p, 3, "e")], [false, true]);
-        p.set_paused(false);
+        p.end_pause();
         assert_eq!(released(&mut p), ["cold2", "a", "c", "b", "d"]);
+    }
+
+    #[test]
+    fn osds_go_on_while_only_clients_are_paused() {
+        for (pause, expected) in [(Pause::Clients, (1, 0)), (Pause::All, (0, 1))] {
+            let mut p = Prefetching::default();
+            p.osds.insert(ConnId(9), EntityName::osd(1));
+            let input = Input::Message { conn: ConnId(9), via: Endpoint::Cluster, msg: MOSDRepOp::default().into() };
+            assert!(p.admit(NOW, &Store, &accesses, &|_| Vec::new(), input).is_none());
+            p.wake(NOW + HELD_MAX);
+            p.pause(pause);
+            p.pause(Pause::Clients);
+            assert_eq!((released(&mut p).len(), p.paused_sessions()), expected);
+        }
     }
 
     #[test]

@@ -144,8 +144,8 @@ fn slow_requests_that_have_gathered_behind_a_prefetch_do_not_hold_up_another_cli
         assert_eq!(server.next(), "3");
         barrier.wait();
         assert_eq!(server.next(), "1");
-        let other = client(&server, 12, &[(4, "warm")]);
-        let order: Vec<String> = MANY.iter().map(|_| server.next()).collect();
+        let other = client(&server, 12, &[(3, "warm"), (3, "warm"), (4, "warm")]);
+        let order: Vec<String> = (0..MANY.len() + 2).map(|_| server.next()).collect();
         assert!(order[..90].contains(&"4".to_owned()), "{order:?}");
         assert_eq!([busy, first, other, server].map(Running::stop), [7; 4]);
     }
