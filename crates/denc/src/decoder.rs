@@ -167,6 +167,12 @@ impl Decoder {
         self.take(n)
     }
 
+    /// The same as a copy, for what is kept for long: the buffer may be far larger.
+    pub fn copied_blob(&mut self) -> Result<Bytes> {
+        let n = self.u32()? as usize;
+        self.slice(n).map(Bytes::copy_from_slice)
+    }
+
     /// A 32-bit length and that many bytes of UTF-8.
     pub fn string(&mut self) -> Result<String> {
         let n = self.u32()? as usize;

@@ -124,10 +124,10 @@ impl Decode for Change {
     const MIN_SIZE: usize = 5;
     fn decode(d: &mut Decoder) -> Result<Self, DecodeError> {
         Ok(match d.u8()? {
-            1 => Self::Put { space: space(d)?, key: d.string()?, value: d.blob()? },
+            1 => Self::Put { space: space(d)?, key: d.string()?, value: d.copied_blob()? },
             2 => Self::Rm { space: space(d)?, key: d.string()? },
             3 => Self::FirstOsdMap(d.blob()?),
-            4 => Self::OsdMapInc(d.blob()?),
+            4 => Self::OsdMapInc(d.copied_blob()?),
             5 => Self::TrimMaps(d.u32()?),
             value => return Err(DecodeError::Invalid { what: "change", value: value.into() }),
         })
@@ -167,6 +167,15 @@ impl Decode for Proposal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_the_state_keeps_does_not_keep_the_buffer_in_which_it_has_arrived() {
+        let value = Bytes::from_static(b"v");
+        let put = Change::Put { space: Space::Config, key: "k".to_owned(), value: value.clone() };
+        let buffer = denc::to_bytes(&vec![put, Change::OsdMapInc(value)], 0);
+        let changes: Vec<Change> = denc::from_bytes(buffer.clone()).unwrap();
+        assert!(changes.len() == 2 && buffer.is_unique());
+    }
     use denc::{from_bytes, to_bytes};
 
     #[test]

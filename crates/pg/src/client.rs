@@ -140,6 +140,11 @@ impl ClientOp {
 
     pub fn delayed(&mut self, now: Now, why: &'static str) {
         self.trace.mark(now, Event::Delayed(why));
+        self.prepare_to_wait();
+    }
+
+    /// Frees the memory that [`Self::share`] does not count.
+    pub fn prepare_to_wait(&mut self) {
         if !std::mem::replace(&mut self.has_waited, true) {
             self.msg.copy_small_data();
         }

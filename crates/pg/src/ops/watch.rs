@@ -37,7 +37,7 @@ impl Exec<'_, '_> {
     pub fn notify(&mut self, cookie: u64, input: &Bytes) -> Bytes {
         let mut d = Decoder::new(input.clone());
         // Version (obsolete), timeout, payload.
-        let parsed = d.u32().and_then(|_| Ok((d.u32()?, d.blob()?)));
+        let parsed = d.u32().and_then(|_| Ok((d.u32()?, d.copied_blob()?)));
         let (timeout, payload) = parsed.unwrap_or_default();
         let timeout = if timeout == 0 { self.env.cfg.default_notify_timeout } else { timeout };
         let notify_id = self.env.watches.next_notify_id(self.env.epoch);
@@ -50,7 +50,7 @@ impl Exec<'_, '_> {
         let mut d = Decoder::new(input.clone());
         let parsed = (|| {
             let (id, cookie) = (d.u64()?, d.u64()?);
-            let reply = if d.is_empty() { Bytes::new() } else { d.blob()? };
+            let reply = if d.is_empty() { Bytes::new() } else { d.copied_blob()? };
             Ok::<_, denc::DecodeError>(Effect::Ack { notify_id: id, cookie: Some(cookie), reply })
         })();
         // Old clients send the notify id in place of the cookie.

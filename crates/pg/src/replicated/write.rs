@@ -219,6 +219,8 @@ impl Primary {
             // Snapshots make a small write large: it carries the snapset, and a new clone is indexed for each of its own.
             let snaps = ws.log[0].rare().snaps_raw.len() / size_of::<SnapId>();
             op.share.raise_to((data.len() + snaps * snap_map::BYTES_PER_SNAP) as u64);
+            // A replica may be silent for long.
+            op.prepare_to_wait();
         }
         let only_logged_by =
             self.backfill_targets.iter().copied().filter(|o| !self.is_backfilled_at(*o, &poid)).collect();

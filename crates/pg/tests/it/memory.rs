@@ -138,20 +138,23 @@ fn only_so_many_objects_that_clients_wait_for_are_pushed_at_once() {
 
 #[test]
 fn a_small_write_that_waits_does_not_keep_the_buffer_in_which_it_has_arrived() {
-    let (mut c, names) = (without_recovery(), names("o", 1));
-    let replica = (c.leader() + 1) % 3;
-    write_without(&mut c, &[replica], &names);
-    c.hold.insert(("MOSDPGPush".to_owned(), replica));
-    let buffer = bytes::Bytes::from(vec![b'y'; 64 << 10]);
-    c.send_op(c.leader(), "o0", vec![OsdOp::extent(op::WRITEFULL, 0, 2, buffer.slice(..2))]);
-    c.sent.clear();
-    c.settle();
-    assert!(buffer.is_unique());
-    c.unhold();
-    c.settle();
-    let tid = c.send_op(c.leader(), "o0", get());
-    c.settle();
-    assert_eq!(c.take_reply(tid).unwrap(), "\"yy\"");
+    for awaited in ["MOSDPGPush", "MOSDRepOp"] {
+        let (mut c, names) = (without_recovery(), names("o", 1));
+        let replica = (c.leader() + 1) % 3;
+        write_without(&mut c, &[replica], &names);
+        c.hold.insert((awaited.to_owned(), replica));
+        let buffer = bytes::Bytes::from(vec![b'y'; 64 << 10]);
+        let name = if awaited == "MOSDPGPush" { "o0" } else { "new" };
+        c.send_op(c.leader(), name, vec![OsdOp::extent(op::WRITEFULL, 0, 2, buffer.slice(..2))]);
+        c.sent.clear();
+        c.settle();
+        assert!(buffer.is_unique(), "{awaited}");
+        c.unhold();
+        c.settle();
+        let tid = c.send_op(c.leader(), name, get());
+        c.settle();
+        assert_eq!(c.take_reply(tid).unwrap(), "\"yy\"");
+    }
 }
 
 #[test]

@@ -115,6 +115,20 @@ fn a_notify_reaches_all_watchers_and_returns_their_replies() {
 }
 
 #[test]
+fn a_notify_that_waits_does_not_keep_the_buffers_in_which_it_and_its_replies_have_arrived() {
+    let mut r = Rig::new();
+    assert_eq!(r.run("o", vec![write_full("")]), 0);
+    for client in [1, 2] {
+        assert_eq!(r.as_client(client, |r| r.run("o", vec![watch(10, watch_op::WATCH)])), 0);
+    }
+    let request = notify(99, 5, "ping");
+    let reply = ack(denc::from_bytes(r.one("o", request.clone()).1).unwrap(), 10, "one");
+    assert_eq!(r.as_client(1, |r| r.run("o", vec![reply.clone()])), 0);
+    assert_eq!(r.take_sent().len(), 2);
+    assert_eq!([request, reply].map(|op| op.indata.is_unique()), [true; 2]);
+}
+
+#[test]
 fn a_notify_without_watchers_completes_at_once() {
     let mut r = Rig::new();
     assert_eq!(r.run("o", vec![write_full("")]), 0);
