@@ -31,7 +31,7 @@ impl Osd {
     /// `perf dump`.
     pub(crate) fn perf(&self, store: &dyn ObjectRead) -> Dump {
         let s = store.statfs();
-        let in_flight: usize = self.pgs.values().map(|pg| pg.ops_in_flight().len()).sum();
+        let in_flight: usize = self.pgs.values().map(|pg| pg.ops_in_flight_count()).sum();
         let removing = self.pgs.values().filter(|pg| pg.is_deleting()).count();
         let led = self.pgs.values().filter(|pg| pg.is_primary()).count();
         let serving =

@@ -381,6 +381,11 @@ impl Pg {
         self.client_ops().map(report).collect()
     }
 
+    /// How many these are, without the work of describing them.
+    pub fn ops_in_flight_count(&self) -> usize {
+        self.client_ops().count()
+    }
+
     /// Clients' ops that have been waiting for an answer since before `before`: when each arrived, and its current
     /// state.
     pub fn slow_ops(&self, before: Duration) -> impl Iterator<Item = (Duration, &'static str)> {

@@ -397,9 +397,9 @@ impl PgConfig {
     }
 
     /// How many objects that clients wait for a PG pulls at once, and how many it pushes. If the OSD leads a third of its PGs,
-    /// their smallest pieces together are as large as two ordinary ones.
+    /// their smallest pieces together are as large as an ordinary one.
     pub(crate) fn awaited_recoveries_of_pg(&self) -> usize {
-        let of_osd = 2 * self.recovery_max_chunk / crate::replicated::AWAITED_PIECE_MIN;
+        let of_osd = self.recovery_max_chunk / crate::replicated::AWAITED_PIECE_MIN;
         (3 * of_osd as usize / self.pgs.max(1)).max(2)
     }
 

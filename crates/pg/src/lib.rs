@@ -82,6 +82,7 @@ mod replica;
 mod replica_read;
 mod replicated;
 mod reply_size;
+mod request_index;
 mod resend;
 mod reserve;
 mod route;

@@ -20,6 +20,7 @@ use foldhash::HashMap;
 use types::{EVersion, Epoch, HObject, LogDup, LogEntry, OpReturn, OsdReqId, PgLogData, Version};
 
 use crate::block_deque::BlockDeque;
+use crate::request_index::RequestIndex;
 
 /// A merged PG remembers at most so many times as many requests as another one.
 const MERGED_DUPS_FACTOR: usize = 4;
@@ -44,9 +45,6 @@ fn dup_id(d: &LogDup) -> DupId {
     (d.version, d.reqid)
 }
 
-/// The version of the entry or dup that records each request.
-type Requests = HashMap<OsdReqId, EVersion>;
-
 #[derive(Debug, Clone, Default)]
 pub struct PgLog {
     pub head: EVersion,
@@ -55,8 +53,7 @@ pub struct PgLog {
     /// The sum of [`name_bytes`] over the entries.
     name_bytes: usize,
     dups: BlockDeque<LogDup>,
-    // Never iterated.
-    requests: OnceLock<Requests>,
+    requests: OnceLock<RequestIndex>,
     /// The last change of any object with this hash. Each request for an absent object looks there.
     /// Whole versions would take three times the memory of their numbers' low bits.
     hashes: OnceLock<HashMap<u32, u32>>,
@@ -97,8 +94,8 @@ impl PgLog {
 
     /// About how much memory it takes.
     pub fn bytes(&self) -> usize {
-        // Not the capacity of the tables, which depends on the random seeds of their hashes.
-        let requests = self.requests.get().map_or(0, HashMap::len) * size_of::<(OsdReqId, EVersion)>();
+        let requests = self.requests.get().map_or(0, RequestIndex::bytes);
+        // Not the capacity of the table, which depends on the random seed of its hashes.
         let hashes = self.hashes.get().map_or(0, HashMap::len) * size_of::<(u32, u32)>();
         let records = self.entries.len() * size_of::<LogEntry>() + self.dups.len() * size_of::<LogDup>();
         records + self.name_bytes + requests + hashes
@@ -148,7 +145,7 @@ impl PgLog {
 
     /// What was recorded of a request, if the log or the dups still hold it.
     pub fn request(&self, reqid: &OsdReqId) -> Option<Recorded> {
-        let version = *self.requests().get(reqid)?;
+        let version = self.requests().get(reqid)?;
         if let Some(e) = self.find(version) {
             if e.reqid == *reqid {
                 return Some(Recorded {
@@ -459,9 +456,10 @@ impl PgLog {
         }
     }
 
-    fn requests(&self) -> &Requests {
+    fn requests(&self) -> &RequestIndex {
         self.requests.get_or_init(|| {
-            let mut requests: Requests = self.dups.iter().map(|d| (d.reqid, d.version)).collect();
+            let mut requests = RequestIndex::default();
+            self.dups.iter().for_each(|d| requests.insert(d.reqid, d.version));
             for e in self.entries.iter() {
                 index_requests(&mut requests, &self.entries, e);
             }
@@ -471,8 +469,10 @@ impl PgLog {
 
     /// Adds a request, unless it is known by a later version.
     fn index_older_request(&mut self, id: OsdReqId, version: EVersion) {
-        if let Some(requests) = self.requests.get_mut() {
-            requests.entry(id).and_modify(|known| *known = version.max(*known)).or_insert(version);
+        if let Some(requests) = self.requests.get_mut()
+            && requests.get(&id).is_none_or(|known| known < version)
+        {
+            requests.insert(id, version);
         }
     }
 
@@ -485,7 +485,7 @@ impl PgLog {
     /// Forgets a request, unless it is known by another version.
     fn unindex_request(&mut self, id: &OsdReqId, version: EVersion) {
         if let Some(requests) = self.requests.get_mut()
-            && requests.get(id) == Some(&version)
+            && requests.get(id) == Some(version)
         {
             requests.remove(id);
         }
@@ -513,13 +513,13 @@ fn hash_and_version(e: &LogEntry) -> Option<(u32, u32)> {
 }
 
 /// Adds the requests of an entry that is newer than all that are indexed.
-fn index_requests(requests: &mut Requests, entries: &BlockDeque<LogEntry>, e: &LogEntry) {
+fn index_requests(requests: &mut RequestIndex, entries: &BlockDeque<LogEntry>, e: &LogEntry) {
     if e.reqid_is_indexed() {
         requests.insert(e.reqid, e.version);
     }
     for (id, _) in &e.rare().extra_reqids {
         // If the source is in this PG as well, the request's own entry says more, and remains as a dup.
-        let is_own = |v: &EVersion| entries.search(*v, |known| known.version).is_none_or(|known| known.reqid == *id);
+        let is_own = |v: EVersion| entries.search(v, |known| known.version).is_none_or(|known| known.reqid == *id);
         if !requests.get(id).is_some_and(is_own) {
             requests.insert(*id, e.version);
         }
@@ -694,7 +694,7 @@ mod tests {
     #[test]
     fn indexes_that_are_built_late_are_like_those_that_were_kept_up_to_date() {
         let (mut early, mut late) = (log(1..=1), log(1..=1));
-        assert_eq!((early.requests().len(), early.hashes().len()), (1, 1));
+        assert_eq!((early.requests().get(&entry(1).reqid), early.hashes().len()), (Some(early.head), 1));
         for l in [&mut early, &mut late] {
             (2..=100).for_each(|v| l.append(about(v, v as u32 / 3)));
             l.trim(EVersion::new(1, 60), 70);

@@ -25,7 +25,7 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 /// Three OSDs that recover only what clients wait for, seven objects at a time.
 fn without_recovery() -> Cluster {
     let mut c = settled(3);
-    c.cfg.pgs = 50;
+    c.cfg.pgs = 25;
     c.next_map(|inc, map| inc.set_flags(map, osdmap_flag::NORECOVER, true));
     c
 }
@@ -288,7 +288,8 @@ fn a_copy_that_no_longer_leads_frees_the_indexes_of_its_log() {
     let as_primary = bytes(&c);
     c.next_map(|inc, _| _ = inc.new_primary_temp.insert(types::PgId::new(POOL, 0), next));
     c.settle();
-    assert!(c.leader() == next && bytes(&c) < as_primary - 100 * 40, "{} of {as_primary} bytes", bytes(&c));
+    // For each write, 24 bytes in the index of requests and 8 in that of objects.
+    assert_eq!((c.leader(), as_primary - bytes(&c)), (next, 100 * 32));
 }
 
 #[test]
