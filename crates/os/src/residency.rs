@@ -1,7 +1,7 @@
 //! Whether a store has in memory what an operation will need.
 
 use denc::ByteStr;
-use types::GHObject;
+use types::{GHObject, IntervalSet};
 
 use crate::Coll;
 
@@ -28,6 +28,8 @@ pub enum AccessKind {
     Read { off: u64, len: u64 },
     /// With a length of `u64::MAX`, the object is truncated there. With `after_clone`, it is cloned first.
     Write { off: u64, len: u64, after_clone: bool },
+    /// These ranges are cloned into another object, at the same offsets.
+    Share(IntervalSet),
     /// These keys of its omap are read.
     OmapKeys(Vec<ByteStr>),
     /// At most `max` keys of its omap are read or removed.

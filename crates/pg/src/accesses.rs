@@ -6,7 +6,7 @@ use denc::{ByteStr, Decoder, from_bytes};
 use messages::{Body, MOSDOp, MOSDPGScan, MOSDRepOp, Message, PullOp, PushOp};
 use os::{Access, AccessKind, Coll, ObjectRead, Transaction, TxOp, prefix_end};
 use types::osd_op::is_write;
-use types::{GHObject, HObject, OpArgs, OsdOp, SnapSet, op};
+use types::{GHObject, HObject, IntervalSet, OpArgs, OsdOp, SnapSet, op};
 
 use crate::env::PgConfig;
 use crate::object::SS_ATTR;
@@ -198,18 +198,27 @@ fn of_write(m: &MOSDRepOp) -> Vec<Access> {
     first(txn.ops.into_iter().filter_map(access).flatten())
 }
 
-/// The blocks that the new data replaces in an old copy, and those that the last piece takes from the family.
-fn of_push(coll: Coll, push: &PushOp) -> impl Iterator<Item = Access> {
-    let write = move |soid: &HObject, off, len| {
-        Access::new(coll, soid.clone(), AccessKind::Write { off, len, after_clone: false })
+/// What the last piece takes from the family, and the blocks of an old copy that it replaces.
+fn of_push(coll: Coll, push: &PushOp) -> Vec<Access> {
+    let (soid, sources) = (&push.soid, &push.recovery_info.clone_subset);
+    let own = |kind| of_change(coll, soid.clone().into(), kind);
+    if !push.after_progress.is_complete() {
+        return own(AccessKind::Attrs).collect();
+    }
+    let share = |(member, ranges): (&HObject, &IntervalSet)| {
+        Access::new(coll, member.clone(), AccessKind::Share(ranges.clone()))
     };
-    let sources = push.recovery_info.clone_subset.iter().filter(|_| push.after_progress.is_complete());
-    let taken = sources.filter_map(move |(member, ranges)| {
-        let (start, end) = ranges.range_start().zip(ranges.range_end())?;
-        Some(write(member, start, end.saturating_sub(start)))
-    });
-    let replaced = push.data_included.iter().map(move |(off, len)| write(&push.soid, off, len));
-    of_change(coll, push.soid.clone().into(), AccessKind::Attrs).chain(taken).chain(replaced)
+    let Some(kept) = sources.get(soid).filter(|_| push.before_progress.first) else {
+        return first(own(AccessKind::REMOVE).chain(sources.iter().map(share)));
+    };
+    // It is changed in place.
+    let write = |off, len| AccessKind::Write { off, len, after_clone: false };
+    let size = kept.range_end().unwrap_or(0);
+    let mut gaps = IntervalSet::from_iter([(0, size)]);
+    gaps.subtract(kept);
+    let taken = sources.iter().filter(|(member, _)| *member != soid).map(share);
+    let replaced = gaps.iter().map(|(off, len)| Access::new(coll, soid.clone(), write(off, len)));
+    first(own(write(size, u64::MAX)).chain(taken).chain(replaced))
 }
 
 /// Reading the piece itself does not hold up the PG.
@@ -228,7 +237,7 @@ mod tests {
     use messages::{MOSDPGPull, MOSDPGPush};
     use os::{ColdStore, MemStore};
     use types::options::Config;
-    use types::{EVersion, IntervalSet, SNAP_HEAD, SnapId, SpgId, features};
+    use types::{EVersion, SNAP_HEAD, SnapId, SpgId, features};
 
     use super::*;
 
@@ -342,16 +351,21 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_piece_of_a_push_needs_the_blocks_that_it_takes_from_clones() {
-        let push = |is_last| {
+    fn only_the_last_piece_of_a_push_needs_the_blocks_of_clones_and_of_an_old_copy() {
+        let taken: IntervalSet = [(2, 8), (15, 5)].into_iter().collect();
+        let push = |source, is_first, is_last| {
             let mut push =
                 PushOp { soid: member(SNAP_HEAD), data_included: [(10, 5)].into_iter().collect(), ..PushOp::default() };
+            push.before_progress.first = is_first;
             (push.after_progress.data_complete, push.after_progress.omap_complete) = (is_last, true);
-            push.recovery_info.clone_subset.insert(member(8), [(2, 8), (15, 5)].into_iter().collect());
+            push.recovery_info.clone_subset.insert(member(source), taken.clone());
             of(&store(), MOSDPGPush { pushes: vec![push], ..MOSDPGPush::default() })
         };
-        let write = |snap, off, len| on(snap, AccessKind::Write { off, len, after_clone: false });
-        assert_eq!(push(false), [on(SNAP_HEAD, AccessKind::Attrs), write(SNAP_HEAD, 10, 5)]);
-        assert_eq!(push(true), [on(SNAP_HEAD, AccessKind::Attrs), write(8, 2, 18), write(SNAP_HEAD, 10, 5)]);
+        let (head, share) = (|kind| on(SNAP_HEAD, kind), |snap| on(snap, AccessKind::Share(taken.clone())));
+        assert_eq!(push(8, true, false), [head(AccessKind::Attrs)]);
+        assert_eq!(push(8, true, true), [head(AccessKind::REMOVE), share(8)]);
+        assert_eq!(push(SNAP_HEAD, false, true), [head(AccessKind::REMOVE), share(SNAP_HEAD)]);
+        let write = |off, len| head(AccessKind::Write { off, len, after_clone: false });
+        assert_eq!(push(SNAP_HEAD, true, true), [write(20, u64::MAX), write(0, 2), write(10, 5)]);
     }
 }

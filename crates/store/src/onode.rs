@@ -336,6 +336,12 @@ pub fn parse_chunk_key(key: &[u8]) -> Option<(u64, u32)> {
     Some((u64::from_be_bytes(*id), u32::from_be_bytes(number.try_into().ok()?)))
 }
 
+/// Divides a range of block numbers where chunks begin.
+pub fn by_chunk(Range { start, end }: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let numbers = start / CHUNK_BLOCKS..end.div_ceil(CHUNK_BLOCKS);
+    numbers.map(move |n| start.max(n * CHUNK_BLOCKS)..end.min((n + 1) * CHUNK_BLOCKS)).filter(|part| !part.is_empty())
+}
+
 /// The key of a chunk row.
 pub fn chunk_key(id: u64, chunk: u64) -> Vec<u8> {
     crate::key::numbered(id, &(chunk as u32).to_be_bytes())

@@ -19,6 +19,28 @@ pub fn place(phys: Phys) -> (u32, u128) {
     (u32::try_from(phys / GROUP).unwrap_or(u32::MAX), 1 << (phys % GROUP))
 }
 
+/// Collects successive blocks of the same group into sets. A block that is there twice begins a new one: an object can share
+/// blocks with itself.
+pub fn by_group(places: impl Iterator<Item = Phys>) -> impl Iterator<Item = (u32, u128)> {
+    let mut places = places.map(place).peekable();
+    std::iter::from_fn(move || {
+        let (group, mut set) = places.next()?;
+        while let Some((_, bit)) = places.next_if(|(next, bit)| *next == group && set & bit == 0) {
+            set |= bit;
+        }
+        Some((group, set))
+    })
+}
+
+/// The blocks of a set.
+pub fn places_in(group: u32, mut set: u128) -> impl Iterator<Item = Phys> {
+    std::iter::from_fn(move || {
+        let bit = (set != 0).then(|| set.trailing_zeros())?;
+        set &= set - 1;
+        Some(u64::from(group) * GROUP + u64::from(bit))
+    })
+}
+
 /// The key of a group's row.
 pub fn group_key(group: u32) -> Vec<u8> {
     group.to_be_bytes().into()
@@ -137,6 +159,14 @@ mod tests {
         assert_eq!(owners.remove(0b111), 0b011);
         assert_eq!(owners.remove(0b100), 0b100);
         assert!(owners.is_empty());
+    }
+
+    #[test]
+    fn sets_have_each_block_as_often_as_it_was_named() {
+        let places = [5, 127, 128, 130, 130, 7];
+        let sets: Vec<_> = by_group(places.into_iter()).collect();
+        assert_eq!(sets, [(0, 1 << 5 | 1 << 127), (1, 0b101), (1, 0b100), (0, 1 << 7)]);
+        assert!(sets.into_iter().flat_map(|(group, set)| places_in(group, set)).eq(places));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use denc::ByteStr;
 use os::{Access, AccessKind};
 use sorted::SortedMap;
+use types::IntervalSet;
 
 use crate::alloc::Run;
 use crate::chunk_map::{PerChunk, owners_key};
@@ -162,6 +163,7 @@ impl Search<'_> {
                 }
                 self.write(&onode, *off, *len, *after_clone);
             }
+            AccessKind::Share(ranges) => self.share(&onode, ranges),
             AccessKind::OmapKeys(keys) if onode.omap_id != 0 => {
                 keys.iter()
                     .for_each(|name| drop(self.row(Table::Omap, &key::numbered(onode.omap_id, name.as_bytes()))));
@@ -190,6 +192,27 @@ impl Search<'_> {
         }
         if onode.held.is_none() {
             self.chunks(onode, 0, u64::MAX);
+        }
+    }
+
+    fn share(&mut self, onode: &Onode, ranges: &IntervalSet) {
+        let (start, end) = ranges.range_start().zip(ranges.range_end()).unwrap_or_default();
+        for number in chunks_in(start, end.min(onode.size)) {
+            let chunk = self.chunk(onode, number);
+            let is_whole =
+                (number + 1) * INLINE_SIZE <= onode.size && ranges.contains_range(number * INLINE_SIZE, INLINE_SIZE);
+            if onode.held.is_some() && is_whole {
+                self.chunk_owners(onode.chunk_id(number));
+            } else if let Some(chunk) = chunk {
+                self.owners_of_blocks(&chunk);
+            }
+        }
+        // Parts of blocks are copied.
+        let edges = ranges.iter().flat_map(|(off, len)| [off, off.saturating_add(len)]);
+        for edge in edges.filter(|at| !at.is_multiple_of(BLOCK) && *at < onode.size).take(CHUNKS_MAX as usize) {
+            let block =
+                self.chunk(onode, edge / INLINE_SIZE).map(|chunk| chunk.get((edge / BLOCK % CHUNK_BLOCKS) as usize));
+            self.data_of(&block.unwrap_or_default());
         }
     }
 

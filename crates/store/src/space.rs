@@ -91,9 +91,14 @@ impl Counts {
     pub fn block(block: &Block) -> Self {
         match block {
             Block::Hole => Self::default(),
-            Block::Plain { .. } => Self { data: 1, places: 1, ..Self::default() },
+            Block::Plain { .. } => Self::plain(1),
             Block::Packed(..) => Self { data: 1, packed_data: 1, ..Self::default() },
         }
+    }
+
+    /// So many blocks that are stored as they are.
+    pub fn plain(blocks: i64) -> Self {
+        Self { data: blocks, places: blocks, ..Self::default() }
     }
 
     /// A compressed extent, without the blocks in it.

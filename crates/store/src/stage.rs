@@ -336,8 +336,8 @@ impl<'a> Stage<'a> {
             TxOp::CloneRange { coll, oid, dest, off, len, dest_off } => {
                 self.source(*coll, oid)?;
                 let dest = self.ensure_object(*coll, dest, dest_off.checked_add(*len))?;
-                let source = self.source(*coll, oid)?;
-                self.clone_range(dest, &source, *off, *len, *dest_off)?;
+                let (slot, source) = (self.slot(*coll, oid)?, self.source(*coll, oid)?);
+                self.clone_range(dest, (slot, &source), *off, *len, *dest_off)?;
             }
             TxOp::OmapClear { coll, oid } => self.edit_if_exists(*coll, oid, |stage, onode| {
                 stage.clear_omap(onode);

@@ -103,6 +103,7 @@ pub fn accesses(accesses: &[os::Access]) -> String {
             os::AccessKind::Read { .. } => "read",
             os::AccessKind::Write { len: u64::MAX, .. } => "remove",
             os::AccessKind::Write { .. } => "write",
+            os::AccessKind::Share(_) => "share",
             os::AccessKind::OmapKeys(_) => "keys",
             os::AccessKind::OmapRange { .. } => "scan",
         };

@@ -1,5 +1,6 @@
 //! Chunk rows that several objects have.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::{Result, SlotId, Stage};
@@ -94,39 +95,76 @@ impl Stage<'_> {
         let chunk = std::mem::take(chunk);
         *dirty = true;
         self.counts += -Counts::chunk(&chunk);
-        chunk.plain_places().try_for_each(|phys| self.give_up(phys))?;
+        self.give_up_all(chunk.plain_places())?;
         chunk.extents().try_for_each(|extent| self.give_up_extent(extent))
     }
 
     /// Gives `clone` the chunk rows of its source.
     pub(super) fn share_chunks(&mut self, slot: SlotId, source: &Onode, clone: &mut Onode) -> Result<()> {
-        let chunks = source.size.div_ceil(INLINE_SIZE);
-        let held = self.held(source, chunks)?;
-        let mut ids = source.borrowed.clone();
-        ids.change(0..chunks as u32, |id| if id == 0 { source.id } else { id });
-        for (part, id) in ids.runs() {
-            let (owners, dirty) = self.chunk_owners(id)?;
-            owners.change(part, |owners| owners + 1);
-            *dirty = true;
-        }
+        let (ids, held) = self.renumber(slot, source)?;
+        ids.runs().try_for_each(|(part, id)| self.add_row_owner(id, part))?;
         self.counts += held + held.as_shared();
-        (clone.borrowed, clone.held) = (ids.clone(), Some(held));
-        // The clone must not see what the source writes from now on.
-        let id = self.new_id();
-        self.edit(slot, |_, onode| {
-            (onode.id, onode.borrowed, onode.held) = (id, ids, Some(held));
+        (clone.borrowed, clone.held) = (ids, Some(held));
+        Ok(())
+    }
+
+    /// Replaces some chunks of `dest` by those of another object, which must have them whole. `dest` grows to at least
+    /// `size`, which must be too large for an object without chunk rows. Objects that have these must know their space.
+    pub(super) fn share_some_chunks(
+        &mut self,
+        (slot, source): (SlotId, &Onode),
+        dest: SlotId,
+        numbers: Range<u64>,
+        size: u64,
+    ) -> Result<()> {
+        let has_own_rows = numbers.clone().any(|number| source.chunk_id(number) == source.id);
+        let ids = if has_own_rows { self.renumber(slot, source)?.0 } else { source.borrowed.clone() };
+        self.edit_data(dest, |stage, onode| {
+            stage.grow(onode, size)?;
+            for number in numbers.clone() {
+                stage.drop_chunk(onode, number)?;
+                let counts = Counts::chunk(&stage.chunk_of(source, number)?.0);
+                stage.counts += counts + counts.as_shared();
+            }
+            for (run, id) in ids.runs() {
+                let part = run.start.max(numbers.start as u32)..run.end.min(numbers.end as u32);
+                if !part.is_empty() {
+                    onode.borrowed.change(part.clone(), |_| id);
+                    stage.add_row_owner(id, part)?;
+                }
+            }
             Ok(())
         })
     }
 
+    /// Gives an object a new number, so that others can have its present rows without seeing what it writes from now on.
+    /// Returns the numbers of these rows, and their space.
+    fn renumber(&mut self, slot: SlotId, source: &Onode) -> Result<(PerChunk, Counts)> {
+        let (held, mut ids) = (self.held(source)?, source.borrowed.clone());
+        ids.change(0..source.size.div_ceil(INLINE_SIZE) as u32, |id| if id == 0 { source.id } else { id });
+        let id = self.new_id();
+        self.edit(slot, |_, onode| {
+            (onode.id, onode.borrowed, onode.held) = (id, ids.clone(), Some(held));
+            Ok(())
+        })?;
+        Ok((ids, held))
+    }
+
+    fn add_row_owner(&mut self, id: u64, chunks: Range<u32>) -> Result<()> {
+        let (owners, dirty) = self.chunk_owners(id)?;
+        owners.change(chunks, |owners| owners + 1);
+        *dirty = true;
+        Ok(())
+    }
+
     /// The space of an object with chunks.
-    fn held(&mut self, onode: &Onode, chunks: u64) -> Result<Counts> {
+    fn held(&mut self, onode: &Onode) -> Result<Counts> {
         let known = onode.held;
         if let Some(held) = known.filter(|_| !cfg!(debug_assertions)) {
             return Ok(held);
         }
         let mut counted = Counts::default();
-        for number in 0..chunks {
+        for number in 0..onode.size.div_ceil(INLINE_SIZE) {
             counted += Counts::chunk(&self.chunk_of(onode, number)?.0);
         }
         assert!(known.is_none_or(|held| held == counted), "an object knows its space: {known:?} is {counted:?}");

@@ -1,13 +1,14 @@
 //! Changes of objects' data.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::{Result, Stage, SubmitError};
 use crate::alloc::{Phys, Run};
 use crate::crc::crc32c;
-use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, INLINE_SIZE, Onode};
+use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, INLINE_SIZE, Onode, by_chunk};
 use crate::pack::Packed;
 use crate::read::{Source, copy_piece};
 use crate::record::Piece;
@@ -57,6 +58,36 @@ impl Stage<'_> {
             return Ok(onode.inline.get(i as usize));
         }
         Ok(self.chunk_of(onode, i / CHUNK_BLOCKS)?.0.get((i % CHUNK_BLOCKS) as usize))
+    }
+
+    /// The blocks with these numbers, which must not begin beyond the object's end.
+    pub(super) fn blocks(&mut self, onode: &Onode, numbers: Range<u64>) -> Result<Vec<Block>> {
+        let mut blocks = Vec::with_capacity((numbers.end - numbers.start) as usize);
+        for part in by_chunk(numbers) {
+            let chunk = self.chunk_with(onode, part.start)?;
+            blocks.extend(part.map(|i| chunk.get((i % CHUNK_BLOCKS) as usize)));
+        }
+        Ok(blocks)
+    }
+
+    /// The chunk that has a block, which must not begin beyond the object's end.
+    fn chunk_with<'a>(&'a mut self, onode: &'a Onode, i: u64) -> Result<&'a Chunk> {
+        Ok(if onode.chunked { &self.chunk_of(onode, i / CHUNK_BLOCKS)?.0 } else { &onode.inline })
+    }
+
+    /// Sets blocks of one chunk at once, from number `first` on. `false` if it has done nothing, because they are not all plain, or
+    /// the chunk has data there or further on.
+    pub(super) fn append_plain_blocks(&mut self, onode: &mut Onode, first: u64, blocks: &[Block]) -> Result<bool> {
+        let at = (first % CHUNK_BLOCKS) as usize;
+        let are_plain = blocks.iter().all(|block| matches!(block, Block::Plain { .. }));
+        if blocks.is_empty() || !are_plain || self.chunk_with(onode, first)?.0.len() > at {
+            return Ok(false);
+        }
+        let chunk = self.chunk_to_edit(onode, first / CHUNK_BLOCKS)?;
+        chunk.0.resize(at, Block::Hole);
+        chunk.0.extend_from_slice(blocks);
+        self.counts += Counts::plain(blocks.len() as i64);
+        Ok(true)
     }
 
     /// Sets a block of an object, and frees the previous one.
@@ -284,6 +315,10 @@ impl Stage<'_> {
         let mut pieces = Vec::new();
         while at < end {
             let i = at / BLOCK;
+            if self.chunk_with(onode, i)?.0.len() as u64 <= i % CHUNK_BLOCKS {
+                at = (at + 1).next_multiple_of(INLINE_SIZE);
+                continue;
+            }
             let stop = end.min((i + 1) * BLOCK);
             let old = self.block(onode, i)?;
             if !old.is_hole() && stop - at == BLOCK {

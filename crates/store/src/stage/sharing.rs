@@ -13,8 +13,8 @@ use crate::alloc::Phys;
 use crate::extent::Extent;
 use crate::key;
 use crate::kv::Table;
-use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, Onode};
-use crate::owners::{Owners, place};
+use crate::onode::{BLOCK, Block, CHUNK_BLOCKS, Chunk, INLINE_SIZE, Onode, by_chunk};
+use crate::owners::{Owners, by_group, place, places_in};
 use crate::read::decode_row;
 use crate::row_map::RowMap;
 use crate::space::Counts;
@@ -42,6 +42,21 @@ impl Stage<'_> {
     pub(super) fn give_up(&mut self, phys: Phys) -> Result<()> {
         if self.take_owner(phys)? {
             self.counts += -Counts::shared((1, 0));
+        }
+        Ok(())
+    }
+
+    /// The same for many blocks, which is faster if they are near each other.
+    pub(super) fn give_up_all(&mut self, places: impl Iterator<Item = Phys>) -> Result<()> {
+        for (group, blocks) in by_group(places) {
+            let mut free = blocks;
+            if self.may_have_owners(group) {
+                let (owners, dirty) = self.owners(group)?;
+                free = owners.remove(blocks);
+                *dirty |= free != blocks;
+            }
+            self.counts += -Counts::shared(((blocks & !free).count_ones().into(), 0));
+            places_in(group, free).for_each(|phys| self.changes.overlay.free_block(phys));
         }
         Ok(())
     }
@@ -99,27 +114,14 @@ impl Stage<'_> {
 
     /// Returns how many blocks got another owner.
     pub(super) fn add_owners(&mut self, places: impl Iterator<Item = Phys>) -> Result<i64> {
-        let (mut group, mut set, mut added) = (0, 0, 0);
-        // A block may be there twice: an object can share blocks with itself.
-        for (next, bit) in places.map(place) {
-            if next != group || set & bit != 0 {
-                self.add_owner(group, set)?;
-                (group, set) = (next, 0);
-            }
-            set |= bit;
-            added += 1;
-        }
-        self.add_owner(group, set)?;
-        Ok(added)
-    }
-
-    fn add_owner(&mut self, group: u32, blocks: u128) -> Result<()> {
-        if blocks != 0 {
+        let mut added = 0;
+        for (group, blocks) in by_group(places) {
             let (owners, dirty) = self.owners(group)?;
             owners.add(blocks);
             *dirty = true;
+            added += i64::from(blocks.count_ones());
         }
-        Ok(())
+        Ok(added)
     }
 
     pub(super) fn clone_object(&mut self, coll: Coll, oid: &GHObject, dest: &GHObject) -> Result<()> {
@@ -172,16 +174,35 @@ impl Stage<'_> {
         self.rows(Table::Chunk, &key::numbered(id, &[]), &key::numbered(id + 1, &[]), usize::MAX)
     }
 
-    /// Makes a range of an object the same as a range of `source`, which may be the same object. Whole blocks are shared,
-    /// and so is the last one if both objects end in the range. The rest is copied.
+    /// Makes a range of an object the same as a range of `source`, which may be the same object.
+    ///
+    /// Whole chunks at the same offset share their rows, as in a clone. That spares counting the owners of their blocks,
+    /// which takes a row for each block of an object that was written at random.
     pub(super) fn clone_range(
         &mut self,
         dest: SlotId,
-        source: &Onode,
+        (slot, source): (SlotId, &Onode),
         off: u64,
         len: u64,
         dest_off: u64,
     ) -> Result<()> {
+        let end = off.saturating_add(len);
+        let chunks = off.div_ceil(INLINE_SIZE)..end.min(source.size) / INLINE_SIZE;
+        // Objects from older stores do not know their space, and finding it out would read all of their rows.
+        let is_old = |onode: &Onode| onode.chunked && onode.held.is_none();
+        let both_have_rows = source.chunked && end > INLINE_SIZE;
+        let can_share = self.shared.packer.is_allowed() && !is_old(source) && !self.onode(dest).is_some_and(is_old);
+        if chunks.is_empty() || !both_have_rows || slot == dest || off != dest_off || !can_share {
+            return self.clone_blocks(dest, source, off, len, dest_off);
+        }
+        let edges = [off..chunks.start * INLINE_SIZE, chunks.end * INLINE_SIZE..end];
+        self.share_some_chunks((slot, source), dest, chunks, end)?;
+        let mut edges = edges.into_iter().filter(|edge| !edge.is_empty());
+        edges.try_for_each(|edge| self.clone_blocks(dest, source, edge.start, edge.end - edge.start, edge.start))
+    }
+
+    /// Whole blocks are shared, and so is the last one if both objects end in the range. The rest is copied.
+    fn clone_blocks(&mut self, dest: SlotId, source: &Onode, off: u64, len: u64, dest_off: u64) -> Result<()> {
         let end = off.saturating_add(len);
         // Beyond an object's end, its last block has zeros.
         let both_end = source.size <= end && self.onode(dest).is_some_and(|onode| onode.size <= dest_off + len);
@@ -193,7 +214,7 @@ impl Stage<'_> {
         let mut blocks = Vec::new();
         let mut parts = vec![(off, end)];
         if !whole.is_empty() {
-            blocks = whole.clone().map(|i| self.block(source, i)).collect::<Result<Vec<Block>>>()?;
+            blocks = self.blocks(source, whole.clone())?;
             parts = vec![(off, whole.start * BLOCK), (whole.end * BLOCK, end)];
         }
         let parts = parts.into_iter().map(|(from, to)| self.data_in(source, from, to)).collect::<Result<Vec<_>>>()?;
@@ -202,18 +223,8 @@ impl Stage<'_> {
             let shared: Vec<Chunk> = blocks.chunks(CHUNK_BLOCKS as usize).map(|part| Chunk(part.to_vec())).collect();
             shared.iter().try_for_each(|part| stage.share(part))?;
             stage.zero(onode, dest_off, len)?;
-            for (i, block) in
-                (whole.start * BLOCK..).step_by(BLOCK as usize).zip(shared.iter().flat_map(|part| &part.0))
-            {
-                let to = (dest_off + (i - off)) / BLOCK;
-                // Each chunk owns its extents once.
-                if let Some(extent) = block.extent()
-                    && !stage.chunk_to_edit(onode, to / CHUNK_BLOCKS)?.has(extent)
-                {
-                    stage.share_extent(extent)?;
-                    stage.cloned_extents.push((dest, to / CHUNK_BLOCKS, extent.clone()));
-                }
-                stage.set_block(onode, to, block.clone())?;
+            if !blocks.is_empty() {
+                stage.put_shared_blocks((dest, onode), (dest_off + (whole.start * BLOCK - off)) / BLOCK, &blocks)?;
             }
             shared.iter().flat_map(Chunk::extents).try_for_each(|extent| stage.give_up_extent(extent))?;
             for Copied { data, unreadable } in parts {
@@ -225,5 +236,27 @@ impl Stage<'_> {
             }
             Ok(())
         })
+    }
+
+    /// Sets the blocks of an object from number `first` on. The plain ones have their new owner already.
+    fn put_shared_blocks(&mut self, (slot, onode): (SlotId, &mut Onode), first: u64, blocks: &[Block]) -> Result<()> {
+        for part in by_chunk(first..first + blocks.len() as u64) {
+            let blocks = &blocks[(part.start - first) as usize..(part.end - first) as usize];
+            if self.append_plain_blocks(onode, part.start, blocks)? {
+                continue;
+            }
+            let number = part.start / CHUNK_BLOCKS;
+            for (i, block) in part.zip(blocks) {
+                // Each chunk owns its extents once.
+                if let Some(extent) = block.extent()
+                    && !self.chunk_to_edit(onode, number)?.has(extent)
+                {
+                    self.share_extent(extent)?;
+                    self.cloned_extents.push((slot, number, extent.clone()));
+                }
+                self.set_block(onode, i, block.clone())?;
+            }
+        }
+        Ok(())
     }
 }

@@ -159,13 +159,17 @@ fn omaps_listings_and_clones_do_not_wait_after_a_prefetch() {
     let range =
         |from: &str, before: &str, max| AccessKind::OmapRange { from: from.into(), before: Some(before.into()), max };
     type Work<'a> = &'a dyn Fn(&Store);
-    let cases: [(u64, AccessKind, Work); 6] = [
+    let cases: [(u64, AccessKind, Work); 7] = [
         (1, AccessKind::OmapKeys(keys()), &|s| assert_eq!(s.omap_values(coll, &object(1), &keys()).unwrap().len(), 2)),
         (1, range("0300", "9", max), &|s| assert!(s.omap_range(coll, &object(1), Some(b"0299"), max).unwrap().1)),
         (1, range("0300", "0900", usize::MAX), &|s| {
             submit(s, vec![TxOp::OmapRmRange { coll, oid: object(1), first: "0300".into(), last: "0900".into() }]);
         }),
         (0, AccessKind::List { max }, &|s| assert!(s.list(coll, &object(0), max).unwrap().1.is_some())),
+        (0, AccessKind::Share([(100, 400_000)].into_iter().collect()), &|s| {
+            let (oid, dest) = (object(0), object(1));
+            submit(s, vec![TxOp::CloneRange { coll, oid, dest, off: 100, len: 400_000, dest_off: 100 }]);
+        }),
         (11, AccessKind::REMOVE, &|s| submit(s, vec![TxOp::Remove { coll, oid: object(11) }])),
         (0, AccessKind::Write { off: 0, len: 4096, after_clone: true }, &|s| {
             submit(s, vec![TxOp::Clone { coll, oid: object(0), dest: object(20) }, write(0, 0, vec![1; 4096].into())]);
@@ -175,6 +179,7 @@ fn omaps_listings_and_clones_do_not_wait_after_a_prefetch() {
         let disk = with_much_metadata(place);
         for (n, kind, work) in &cases {
             let (store, access) = (open_cold(&disk), Access::new(coll, object(*n), kind.clone()));
+            store.stat(coll, &object(1)).unwrap();
             // Builds for tests count the chunks of what they clone.
             store.reader().prefetch(&[Access::new(coll, object(*n), AccessKind::READ_ALL)]);
             let before = waits(&disk);

@@ -103,6 +103,30 @@ fn the_first_write_to_a_clone_costs_about_as_much_as_any_other() {
 }
 
 #[test]
+fn a_range_of_whole_chunks_costs_as_little_as_a_clone_however_scattered_its_blocks_are() {
+    const SIZE: u64 = 4 << 20;
+    let (disk, store) = new_store();
+    let empty = allocated(&store);
+    for i in 0..SIZE / BLOCK {
+        change(&store, write(0, i * 37 % (SIZE / BLOCK) * BLOCK, 1, BLOCK));
+    }
+    let before = disk.wal.bytes_written();
+    let (off, len) = (BLOCK, SIZE - 2 * BLOCK);
+    change(&store, TxOp::CloneRange { coll: COLL, oid: object(0), dest: object(1), off, len, dest_off: off });
+    assert_eq!(disk.wal.bytes_written() - before, BLOCK);
+    assert_eq!(allocated(&store), empty + SIZE);
+
+    change(&store, write(0, SIZE / 2, 2, BLOCK));
+    change(&store, write(1, SIZE / 4, 3, BLOCK));
+    let at = |n, off| store.read(COLL, &object(n), off, 1).unwrap().unwrap()[0];
+    assert_eq!([0, 1].map(|n| [0, SIZE / 4, SIZE / 2].map(|off| at(n, off))), [[1, 1, 2], [0, 3, 1]]);
+    change(&store, TxOp::Remove { coll: COLL, oid: object(0) });
+    assert_eq!(allocated(&store), empty + len);
+    store.close().unwrap();
+    assert_eq!(fsck_devices(&disk.devices(), &superblock()), []);
+}
+
+#[test]
 fn ranges_share_whole_blocks_and_an_object_may_share_with_itself() {
     let (disk, store) = new_store();
     change(&store, write(0, 0, 1, 10 * BLOCK));
