@@ -100,5 +100,5 @@ pub use stage::SubmitError;
 pub use state::Options;
 pub use store::{Geometry, OpenError, Store, StoreEvent, StoreFailed};
 pub use superblock::{Superblock, SuperblockError};
-pub use volume::{Share, space};
+pub use volume::{FileSystem, Share, space};
 pub use wal::WalError;

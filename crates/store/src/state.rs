@@ -445,9 +445,9 @@ impl Shared {
         self.devices.volume.is_full()
     }
 
-    /// Whether more of what the file system has left waits for a checkpoint than can be written now. [`Self::statfs`]
-    /// promises both.
-    pub fn is_most_space_quarantined(&self) -> bool {
+    /// Whether space that waits for a checkpoint is most of what the file system has left, or is needed for a transaction
+    /// with so much data. [`Self::statfs`] promises it.
+    pub fn needs_quarantined_space(&self, data_len: impl FnOnce() -> u64) -> bool {
         let state = self.read_state();
         let quarantined = state.pending_free * BLOCK;
         if quarantined == 0 {
@@ -455,7 +455,7 @@ impl Shared {
         }
         let used = state.alloc.lock().used_by_data() * BLOCK;
         drop(state);
-        self.space().is_some_and(|space| quarantined > space.left(used))
+        self.space().is_some_and(|space| quarantined.max(data_len()) > space.left(used))
     }
 
     /// All blocks that are still free. [`Self::statfs`] reports less, since log and metadata count as used there; but a

@@ -513,7 +513,8 @@ impl Store {
             |gives_up| self.committer.reclaim(!self.threads.is_empty(), gives_up).map_err(SubmitError::Failed);
         // That may take for ever, and the caller has reads to serve.
         let is_stuck: &dyn Fn() -> bool = &|| shared.waits_for_space();
-        if (shared.is_checkpoint_urgent() || shared.is_most_space_quarantined()) && !is_stuck() {
+        let is_short = || shared.needs_quarantined_space(|| txn.data_len() as u64);
+        if (shared.is_checkpoint_urgent() || is_short()) && !is_stuck() {
             reclaim(is_stuck)?;
             self.await_merges(&|| shared.is_merge_urgent())?;
         }

@@ -11,10 +11,11 @@
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
 
 use std::fmt;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -84,6 +85,8 @@ const RETRY: Duration = Duration::from_millis(100);
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 /// How often a write releases spare blocks before it turns to the reserve. They free nothing if a snapshot has them.
 const SPARE_TRIES: u32 = 4;
+/// The reserve gets no further ones for so long then.
+const RETRY_SPARE: Duration = Duration::from_secs(600);
 /// The reserve is released in pieces of at least this size, …
 const PIECE: u64 = 1 << 20;
 /// … and only kept when so little is free that others might use it all up before the next check.
@@ -97,6 +100,8 @@ struct Known {
     /// When the stores that share the file system were counted, and their number.
     stores: Option<(Instant, u64)>,
     complained: Option<Instant>,
+    /// When spare blocks were last released for the reserve in vain.
+    spare_gained_nothing: Option<Instant>,
 }
 
 /// See the module documentation.
@@ -213,15 +218,26 @@ impl Volume {
         if free < PLENTY { (*locked(&self.reserve)).min(size / SMALL_PART) } else { 0 }
     }
 
-    /// Refills the reserve as far as there is space again.
+    /// Refills the reserve as far as there is space again, on the file system or in spare blocks.
     pub fn refill(&self) {
         let Some(below) = &self.below else { return };
         let Ok((free, size)) = below.space() else { return };
         let (wanted, has) = (self.wanted_reserve(free, size), below.reserve());
-        // Leaves some space free: a waiting write is about to need it.
-        if wanted > has && free / 2 > wanted - has && !self.is_full() {
+        if wanted <= has || self.is_full() {
+            return;
+        }
+        // Leaves some space free: a write may be about to need it.
+        if free / 2 > wanted - has {
             // If this fails, a later call tries again.
             let _ = below.set_reserve(wanted);
+        } else if locked(&self.known).spare_gained_nothing.is_none_or(|at| at.elapsed() > RETRY_SPARE)
+            && self.use_spare(wanted - has)
+        {
+            // Merges of metadata count on the reserve, but not on spare blocks.
+            let gained = below.space().map_or(0, |(now, _)| now.saturating_sub(free));
+            if gained == 0 || below.set_reserve(wanted.min(has + gained)).is_err() {
+                locked(&self.known).spare_gained_nothing = Some(Instant::now());
+            }
         }
     }
 
@@ -419,6 +435,8 @@ pub struct FolderVolume {
 
 /// The name of the reserve's file, which has no contents.
 const RESERVE: &str = "reserve";
+/// The unit in which POSIX counts the space of a file, regardless of the block size.
+const STAT_BLOCK: u64 = 512;
 
 impl FolderVolume {
     pub fn open(folder: &Path) -> io::Result<Self> {
@@ -436,7 +454,7 @@ impl FileSystem for FolderVolume {
             return std::fs::remove_file(&self.path);
         }
         let file = File::options().write(true).create(true).truncate(false).open(&self.path)?;
-        if file.metadata()?.len() > bytes {
+        if reserved(&file.metadata()?) > bytes {
             return file.set_len(bytes);
         }
         // SAFETY: fallocate takes numbers and accesses no memory; the descriptor is open as long as `file` is.
@@ -453,8 +471,13 @@ impl FileSystem for FolderVolume {
     }
 
     fn reserve(&self) -> u64 {
-        std::fs::metadata(&self.path).map_or(0, |m| m.len())
+        std::fs::metadata(&self.path).map_or(0, |m| reserved(&m))
     }
+}
+
+/// How much a reserve holds back. One that was copied as a sparse file has only its length.
+fn reserved(file: &Metadata) -> u64 {
+    file.len().min(file.blocks() * STAT_BLOCK)
 }
 
 /// Free and total bytes of the file system that a file or folder is on.
@@ -476,9 +499,7 @@ pub fn space(file: &File) -> io::Result<(u64, u64)> {
 
 /// The disk space that a file occupies.
 pub fn allocated(file: &File) -> u64 {
-    use std::os::unix::fs::MetadataExt;
-    // POSIX counts in units of 512 bytes, regardless of the block size.
-    file.metadata().map_or(0, |m| m.blocks() * 512)
+    file.metadata().map_or(0, |m| m.blocks() * STAT_BLOCK)
 }
 
 /// The ranges between the holes of a file; `None` if its file system does not tell them.
@@ -534,6 +555,20 @@ mod tests {
         assert!(file.punch_hole(4 * PIECE, 4 * PIECE).unwrap());
         assert_eq!(file.data_ranges(), Some(vec![2 * PIECE..4 * PIECE, 8 * PIECE..10 * PIECE]));
         assert_eq!(file.allocated() / PIECE, 4);
+    }
+
+    #[test]
+    fn a_reserve_that_was_copied_as_a_sparse_file_is_allocated_again() {
+        let folder = std::env::temp_dir().join(format!("spirula-sparse-reserve-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        let file = File::create(folder.join(RESERVE)).unwrap();
+        file.set_len(8 * PIECE).unwrap();
+        let below = FolderVolume::open(&folder).unwrap();
+        let before = below.reserve();
+        below.set_reserve(4 * PIECE).unwrap();
+        let after = [below.reserve(), allocated(&file)];
+        std::fs::remove_dir_all(&folder).unwrap();
+        assert_eq!((before, after.map(|bytes| bytes / PIECE)), (0, [4, 4]));
     }
 
     #[test]

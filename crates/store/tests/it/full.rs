@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
-use store::{Options, Store, SubmitError, Superblock};
+use store::{FileSystem, Options, Store, SubmitError, Superblock};
 use types::{GHObject, PgId};
 
 use crate::gen_txn::{
@@ -196,6 +196,24 @@ fn what_was_deleted_makes_room_on_a_full_file_system_at_once() {
     space.set_used_by_others(u64::MAX);
     (0..written).for_each(|n| run(&remove(n)));
     assert!(fill(1000) as u64 > written * 3 / 4);
+}
+
+#[test]
+fn a_large_write_gets_the_space_of_what_was_deleted_just_before() {
+    let (disk, space) = SimDisk::within(64 << 20);
+    let superblock = Superblock { size: 1 << 30, wal_ring: 16 << 20, ..superblock() };
+    let options = Options { overlay_bytes: 64 << 20, ..options() };
+    let store = Store::open_devices(disk.devices(), options, "sim", &superblock).unwrap();
+    let run = |txn: &Transaction| {
+        store.submit(0, txn).unwrap();
+        store.commit_step().unwrap();
+    };
+    run(&first_txn());
+    (0..).take_while(|_| available(&store) > 16 << 20).for_each(|n| run(&write(n)));
+    (0..(12 << 20) / OBJECT as u64).for_each(|n| run(&remove(n)));
+    let data = vec![7; available(&store) as usize - (2 << 20)].into();
+    run(&Transaction { ops: vec![TxOp::Write { coll: Coll::Meta, oid: object(1000), off: 0, data, fadvise: 0 }] });
+    assert!(space.reserve() > 0);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use os::{Coll, MemStore, ObjectRead, Transaction, TxOp};
 use store::sim::{CrashLoss, SimDisk};
-use store::{BlockDevice, OpenError, Options, Store, Superblock};
+use store::{BlockDevice, FileSystem, OpenError, Options, Store, Superblock};
 
 use crate::full::{OBJECT, remove, write};
 use crate::gen_txn::{Rng, apply_both, contents, findings, first_txn, object, options, superblock, txn};
@@ -81,6 +81,22 @@ fn metadata_gets_the_space_of_deleted_data_on_a_full_file_system() {
         assert!(store.read(Coll::Meta, &object(n), 0, u64::MAX).unwrap().unwrap() == data(n), "object {n}");
     }
     assert_eq!(findings(&disk), []);
+}
+
+#[test]
+fn metadata_is_merged_in_the_space_of_deleted_data_if_the_file_system_filled_up_while_the_store_was_closed() {
+    let (disk, space) = SimDisk::within(60 << 20);
+    write_and_delete(&disk);
+    space.set_reserve(0).unwrap();
+    space.set_used_by_others(u64::MAX);
+    let (store, mut rng) = (crate::gen_txn::open(&disk).unwrap(), Rng(1));
+    let before = disk.kv.len();
+    for _ in 0..300 {
+        let value: Vec<u8> = (0..60_000).map(|_| rng.next() as u8).collect();
+        let keys = [("key".into(), value.into())].into();
+        commit(&store, [Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(2000), keys }] }]);
+    }
+    assert!(disk.kv.len() < before + (2 << 20), "from {before} to {} bytes", disk.kv.len());
 }
 
 fn open_with_long_log(disk: &SimDisk) -> Result<Store, OpenError> {
