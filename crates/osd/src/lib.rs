@@ -317,6 +317,7 @@ impl Osd {
         self.tracker.configure(&self.cfg);
         self.client_room.configure(&self.cfg);
         self.fullness.configure(&self.cfg);
+        self.map_backlog.configure(&self.cfg);
         self.logging = self.logging.configured(&self.cfg, DEBUG);
         self.protection = Protection::configured(&self.cfg);
         self.slots.configure(&self.cfg);
@@ -420,8 +421,9 @@ impl Node for Osd {
             Input::Admin { id, command } => self.admin(cx, id, &command),
             Input::Load(load) => self.scrubs.set_load(load),
             Input::Wake => self.wake(cx),
+            // Nothing else in this input: the store does not show the splits and merges of these maps before the next one.
+            Input::Continue if self.map_backlog.is_runnable() => self.take_waiting_maps(cx),
             Input::Continue => {
-                self.take_waiting_maps(cx);
                 self.run_next_pg(cx);
                 self.delete_some(cx);
                 if self.pg_creates.is_runnable() {

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use messages::MOSDMap;
 use node::Token;
+use types::options::Config;
 
 use crate::Osd;
 use crate::context::Cx;
@@ -22,11 +23,18 @@ pub(crate) struct MapBacklog {
     /// Transactions with maps, and their sizes.
     uncommitted: VecDeque<(Token, usize)>,
     uncommitted_bytes: usize,
+    /// Two messages of the largest size, if that is less than [`UNCOMMITTED_MAX`].
+    lower_max: Option<usize>,
     /// The store commits nothing until somebody frees space. Reads go on meanwhile, and need the maps.
     pub waits_for_space: bool,
 }
 
 impl MapBacklog {
+    pub fn configure(&mut self, cfg: &Config) {
+        let two_messages = (cfg.u64("osd_map_message_max_bytes") as usize).saturating_mul(2);
+        self.lower_max = Some(two_messages).filter(|max| (1..UNCOMMITTED_MAX).contains(max));
+    }
+
     pub fn submitted(&mut self, token: Token, bytes: usize) {
         self.uncommitted.push_back((token, bytes));
         self.uncommitted_bytes += bytes;
@@ -48,7 +56,8 @@ impl MapBacklog {
     }
 
     pub fn is_runnable(&self) -> bool {
-        let max = if self.waits_for_space { UNCOMMITTED_MAX_IF_FULL } else { UNCOMMITTED_MAX };
+        let max =
+            if self.waits_for_space { UNCOMMITTED_MAX_IF_FULL } else { self.lower_max.unwrap_or(UNCOMMITTED_MAX) };
         self.has_waiting() && self.uncommitted_bytes < max
     }
 }
@@ -71,13 +80,15 @@ impl Osd {
 
 #[cfg(test)]
 mod tests {
+    use messages::MOSDPGRemove;
     use node::{ConnId, Input, Node, Output};
-    use os::MemStore;
+    use os::{Coll, MemStore, ObjectRead};
     use osdmap::Incremental;
-    use types::{EntityName, Uuid, features};
+    use pg::EarlyHistory;
+    use types::{EntityName, PgId, SpgId, UTime, Uuid, features};
 
     use super::*;
-    use crate::testing::{at, osd, peer};
+    use crate::testing::{at, led_by, osd, peer, with_pool};
 
     /// An OSD that was sent large maps up to epoch 60, none of which has committed.
     fn behind() -> (Osd, MemStore, Vec<Output>) {
@@ -116,6 +127,53 @@ mod tests {
         osd.map_backlog.submitted(Token(u64::MAX), UNCOMMITTED_MAX_IF_FULL);
         osd.map_backlog.waiting.push_back(MOSDMap::default());
         assert!(!osd.runnable(), "but memory is limited, too");
+    }
+
+    /// Makes a call, and applies its transactions afterwards, as a driver does.
+    fn step(osd: &mut Osd, store: &mut MemStore, secs: u64, call: impl FnOnce(&mut Osd, &mut Cx)) {
+        let mut out = Vec::new();
+        call(osd, &mut Cx { now: at(secs), store, out: &mut out });
+        for output in out {
+            if let Output::Submit { txn, .. } = output {
+                store.apply(&txn).unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn a_pg_that_splits_while_it_is_being_deleted_leaves_no_collection_behind() {
+        let ((mut osd, mut store), [id, child]) = (osd(), [0, 1].map(|seed| SpgId::from(PgId::new(1, seed))));
+        let message = |inc: Incremental| MOSDMap {
+            incremental_maps: [(inc.epoch, denc::to_bytes(&inc, features::ALL))].into(),
+            newest_map: inc.epoch,
+            ..MOSDMap::default()
+        };
+        let input = |input: Input| move |osd: &mut Osd, cx: &mut Cx| osd.handle(cx.now, cx.store, input, cx.out);
+        step(&mut osd, &mut store, 1, |osd, cx| osd.new_maps(cx, &message(with_pool()), true));
+        step(&mut osd, &mut store, 1, |osd, cx| osd.new_maps(cx, &message(led_by(3, 0)), true));
+        step(&mut osd, &mut store, 1, |osd, cx| osd.create_pg(cx, id, EarlyHistory::new(id, 3, UTime::default())));
+        step(&mut osd, &mut store, 1, |osd, cx| osd.new_maps(cx, &message(led_by(4, 1)), true));
+        osd.plan_tick(at(1000));
+        osd.pg_cfg.delete_sleep = std::time::Duration::from_secs(30);
+        let remove = MOSDPGRemove { epoch: 4, pg_list: vec![id] };
+        step(&mut osd, &mut store, 1, |osd, cx| osd.with_pg(cx, id, |pg, env| pg.peer_message(env, 1, remove.into())));
+        // The parent pauses after its first batch, so the child is next.
+        step(&mut osd, &mut store, 1, input(Input::Continue));
+        assert!(store.collection_exists(Coll::Pg(id)) && !store.collection_exists(Coll::Temp(id)));
+
+        let mut split = Incremental::new(Uuid::default(), 5);
+        split.new_pools = with_pool().new_pools;
+        split.new_pools.values_mut().for_each(|pool| (pool.pg_num, pool.pgp_num) = (2, 2));
+        osd.map_backlog.waiting.push_back(message(split));
+        for secs in (1..600).step_by(30) {
+            step(&mut osd, &mut store, secs, input(Input::Continue));
+            for id in [id, child] {
+                step(&mut osd, &mut store, secs, |osd, cx| osd.with_pg(cx, id, |pg, env| pg.wake(env)));
+            }
+        }
+        let colls = [id, child].into_iter().flat_map(|id| [Coll::Pg(id), Coll::Temp(id)]);
+        assert_eq!(colls.filter(|coll| store.collection_exists(*coll)).collect::<Vec<_>>(), []);
+        assert_eq!(osd.epoch(), 5);
     }
 
     #[test]
