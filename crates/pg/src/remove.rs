@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use node::{Now, Token};
-use os::{Access, AccessKind, Coll, ObjectRead, TxOp};
+use os::{Access, AccessKind, Coll, ObjectRead, ReadError, TxOp};
 use types::{EVersion, Epoch, GHObject, HObject, OsdId, PastIntervals, PgInfo, osd_state};
 
 use crate::accesses;
@@ -23,7 +23,7 @@ use crate::pg::{Pg, Role};
 use crate::prefetch::Prefetch;
 use crate::replica;
 
-/// When to try again after objects could not be listed.
+/// When to try again after objects could not be listed or looked up.
 const RETRY: Duration = Duration::from_secs(60);
 /// A batch ends after clones with this many snapshots in all, each of which has a key in the index.
 const BATCH_SNAPS_MAX: usize = 1000;
@@ -40,7 +40,7 @@ pub(crate) struct Deleting {
     not_before: Option<Duration>,
     /// How many objects were deleted since the last pause. A batch that was cut short needs none.
     since_pause: usize,
-    /// The last listing has failed.
+    /// The last batch could not be read.
     is_stuck: bool,
     leftovers: Leftovers,
     prefetch: Prefetch,
@@ -214,23 +214,18 @@ impl Deleting {
         };
         let (objects, next) = match batch {
             Ok(batch) => batch,
-            Err(e) => {
-                // Until all is gone, the copy must not count as removed.
-                self.not_before = Some(env.now.mono + RETRY);
-                let text = format!("{} cannot be deleted: {e}", pg.id.pgid);
-                if std::mem::replace(&mut self.is_stuck, true) && pg.is_mapped_here() {
-                    let why = format!("{text}; the PG belongs here again, and can only peer without this OSD");
-                    env.out.push(PgOutput::DiskFails { why });
-                }
-                return env.cluster_log(node::Level::Error, text);
-            }
+            Err(e) => return self.retry_later(pg, env, &e),
         };
-        self.is_stuck = false;
         let attrs = objects.iter().flat_map(|oid| accesses::of_change(coll, oid.clone(), AccessKind::Attrs));
         if self.prefetch.postpones(env, attrs) {
             return;
         }
-        let (objects, next, bytes) = pg.shorten_batch(env, coll, objects, next);
+        let (objects, next, bytes) = match pg.shorten_batch(env, coll, objects, next) {
+            Ok(batch) => batch,
+            // The store would fail on that object, and again after each restart.
+            Err(e) => return self.retry_later(pg, env, &e),
+        };
+        self.is_stuck = false;
         let removals = objects.iter().map(|oid| Access::new(coll, oid.clone(), AccessKind::REMOVE));
         if self.prefetch.postpones_last(env, removals) {
             return;
@@ -264,6 +259,17 @@ impl Deleting {
             }
         }
     }
+
+    /// Until all is gone, the copy must not count as removed.
+    fn retry_later(&mut self, pg: &PgCopy, env: &mut Env, why: &ReadError) {
+        self.not_before = Some(env.now.mono + RETRY);
+        let text = format!("{} cannot be deleted: {why}", pg.id.pgid);
+        if std::mem::replace(&mut self.is_stuck, true) && pg.is_mapped_here() {
+            let why = format!("{text}; the PG belongs here again, and can only peer without this OSD");
+            env.out.push(PgOutput::DiskFails { why });
+        }
+        env.cluster_log(node::Level::Error, text);
+    }
 }
 
 impl PgCopy {
@@ -289,26 +295,26 @@ impl PgCopy {
         coll: Coll,
         mut objects: Vec<GHObject>,
         next: Option<GHObject>,
-    ) -> (Vec<GHObject>, Option<GHObject>, u64) {
-        let (mut snaps, mut bytes, mut last_large) = (0, 0, None);
-        let is_too_many = |oid: &GHObject| {
+    ) -> Result<(Vec<GHObject>, Option<GHObject>, u64), ReadError> {
+        let (mut snaps, mut bytes, mut last_large, mut count) = (0, 0, None, 0);
+        for oid in &objects {
             // The store prefetches for each object as if the others stayed, so it would not expect to free what they share.
-            let shares = last_large.as_ref().is_some_and(|last| oid.hobj.is_same_family(last));
+            let shares = last_large.is_some_and(|last| oid.hobj.is_same_family(last));
             if snaps >= BATCH_SNAPS_MAX || bytes >= BATCH_BYTES_MAX || shares {
-                return true;
+                break;
             }
-            let size = env.store.stat(coll, oid).ok().flatten().map_or(0, |stat| stat.size);
+            let size = env.store.stat(coll, oid)?.map_or(0, |stat| stat.size);
             if size > SHARED_PART {
-                last_large = Some(oid.hobj.clone());
+                last_large = Some(&oid.hobj);
             }
             bytes += size;
             if oid.hobj.is_snap() && !oid.is_pgmeta() {
                 snaps += self.snap_map.current(env.store, &oid.hobj).map_or(0, |snaps| snaps.len());
             }
-            false
-        };
-        let rest = objects.iter().position(is_too_many).and_then(|end| objects.drain(end..).next());
-        (objects, rest.or(next), bytes)
+            count += 1;
+        }
+        let rest = objects.drain(count..).next();
+        Ok((objects, rest.or(next), bytes))
     }
 }
 

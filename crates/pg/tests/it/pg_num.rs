@@ -228,6 +228,22 @@ fn an_osd_leaves_if_a_pg_returns_whose_old_copy_it_cannot_delete() {
     assert!(leaves_within_minutes(&mut c));
 }
 
+/// The store would fail, and again after each restart.
+#[test]
+fn objects_whose_metadata_cannot_be_read_are_not_deleted_until_it_can() {
+    let (mut c, from) = deleting_slowly();
+    let left_after_minutes = |c: &mut Cluster, fail| {
+        c.hosts.get_mut(&from).unwrap().live.make_lookups_fail(fail);
+        for _ in 0..10 {
+            c.tick(Duration::from_secs(60));
+            c.settle();
+        }
+        c.pg(from).map(|_| objects(&c.hosts[&from].live, pgid()).len())
+    };
+    let before = objects(&c.hosts[&from].live, pgid()).len();
+    assert_eq!([true, false].map(|fail| left_after_minutes(&mut c, fail)), [Some(before), None]);
+}
+
 #[test]
 fn a_crash_leaves_the_parent_as_it_was_or_both_as_they_are() {
     let mut c = cluster();
