@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 from subprocess import PIPE
 from typing import TYPE_CHECKING
@@ -55,6 +57,40 @@ def an_upgrade_stops_at_a_daemon_that_does_not_start_and_continues_there(t: Cont
         [version] = c.json("versions")["overall"]
         assert run([new, "ceph", "--version"]).text.strip() == version
         c.binary = new
+
+
+@test
+def an_interrupted_upgrade_waits_for_its_daemon_and_can_go_back_from_it(t: Context) -> None:
+    sys.path.insert(0, os.path.join(ROOT, "tests", "hosts"))
+    from upgrades import another_build
+
+    with Cluster(t.binary) as c:
+        c.pool("p")
+        c.wait_clean()
+        new = another_build(Path(t.binary), Path(c.folder, "new"))
+        c.ceph("osd", "set", "norecover")
+        c.kill("osd.0")
+        c.rados("-p", "p", "put", "missed", c.conf)
+        c.binary = new
+        c.start("osd.0")
+        c.binary = t.binary
+        Path(c.dir, "spirula.upgrading").write_text("osd.0 1 1 3 0 0\n")
+        pids = c.pids()
+
+        # It does not answer, as during a conversion.
+        os.kill(pids["osd.0"], signal.SIGSTOP)
+        forced = subprocess.Popen([new, "upgrade", "--force", "--dir", c.dir], stdout=PIPE, stderr=PIPE, text=True)
+        time.sleep(4)
+        forced.send_signal(signal.SIGINT)
+        said, _ = forced.communicate(timeout=30)
+        os.kill(pids["osd.0"], signal.SIGCONT)
+        assert said == "" and c.pids() == pids, said
+
+        back = subprocess.Popen([t.binary, "upgrade", "--dir", c.dir], stdout=PIPE, text=True)
+        assert back.stdout and any("restarting osd.0" in line for line in back.stdout)
+        c.ceph("osd", "unset", "norecover")
+        back.communicate(timeout=100)
+        assert back.returncode == 0 and len(c.json("versions")["overall"]) == 1
 
 
 @test

@@ -55,14 +55,12 @@ impl StartDeadline {
     }
 }
 
-/// The PID of a running daemon. Without a PID file (its starter may have been killed before writing it), all processes
-/// are searched.
+/// The PID of a running daemon. If its PID file does not have that, all processes are searched: its starter may have been
+/// killed before writing it, and under systemd the daemon writes it only when its store is open.
 pub fn pid(dir: &ClusterDir, daemon: &Daemon) -> Option<i32> {
     let written = std::fs::read_to_string(dir.pid_file(daemon)).ok().and_then(|text| text.trim().parse().ok());
-    match written {
-        Some(pid) => is_daemon(pid, dir, daemon).then_some(pid),
-        None => all_processes().find(|pid| is_daemon(*pid, dir, daemon)),
-    }
+    let is_it = |pid: &i32| is_daemon(*pid, dir, daemon);
+    written.filter(is_it).or_else(|| all_processes().find(is_it))
 }
 
 fn all_processes() -> impl Iterator<Item = i32> {
@@ -408,6 +406,23 @@ pub(crate) fn is_root() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_daemon_is_found_although_its_pid_file_is_that_of_an_earlier_process() {
+        let root = std::env::temp_dir().join(format!("spirula-stale-pid-{}", std::process::id()));
+        let (dir, daemon) = (ClusterDir::new(&root).unwrap(), Daemon::Osd(1));
+        std::fs::create_dir_all(dir.run()).unwrap();
+        write_pid(&dir, &daemon, std::process::id()).unwrap();
+        let before = pid(&dir, &daemon);
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo; read line", "run-daemon", "osd.1", "--dir"]).arg(&root);
+        let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let found = pid(&dir, &daemon);
+        child.wait().unwrap();
+        std::fs::remove_dir_all(&root).unwrap();
+        assert_eq!((before, found), (None, Some(child.id() as i32)));
+    }
 
     #[test]
     fn a_killed_process_is_not_running_and_gone_once_its_parent_has_waited() {

@@ -69,7 +69,7 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
     };
     let plan = Plan::make(dir, disks)?;
     plan.print(dir);
-    if plan.restart.is_empty() && !args.dry_run {
+    if plan.restart.is_empty() && plan.is_last_pass() && !args.dry_run {
         conversions::forget(dir);
     }
     if args.dry_run || plan.restart.is_empty() {
@@ -89,7 +89,9 @@ fn upgrade(dir: &ClusterDir, args: &UpgradeArgs, disks: &mut FailedDisks) -> Res
         restart(dir, daemon, &mut before, &old, disks).with_context(|| format!("{} of {total} daemons", done + 1))?;
         turn.into_iter().for_each(Turn::pass);
     }
-    conversions::forget(dir);
+    if plan.is_last_pass() {
+        conversions::forget(dir);
+    }
     let upgraded = plan.restart.iter().filter(|daemon| program::is_current(dir, daemon).unwrap_or(false)).count();
     say!("upgraded {upgraded} daemons to {} in {} s", types::version::program(), start.elapsed().as_secs());
     plan.print_rest();
@@ -104,6 +106,9 @@ fn use_this_program(dir: &ClusterDir) -> Result<()> {
 /// all questions to the cluster: without the daemon, there may be no quorum.
 fn resume(dir: &ClusterDir, begun: Begun, force: bool, disks: &mut FailedDisks) -> Result<State> {
     let Begun { daemon, mut before } = begun;
+    // It may still be converting its store. No other daemon may stop meanwhile, not even with `--force`.
+    process::wait_answering(dir, &daemon, START_TIMEOUT)?;
+    process::wait_loaded(dir, &daemon, START_TIMEOUT)?;
     if process::pid(dir, &daemon).is_none() {
         // Its disk may have failed during the upgrade, and there may be no other one yet.
         if let Daemon::Osd(id) = daemon
@@ -126,6 +131,14 @@ fn resume(dir: &ClusterDir, begun: Begun, force: bool, disks: &mut FailedDisks) 
             return Ok(before);
         }
         service::restart(dir, &daemon, START_TIMEOUT).or_else(|why| disks.leave_out(&daemon, why))?;
+    } else if !force && should_go_back(dir, &daemon, &before)? {
+        let _turn = dir.is_host().then(|| Turn::take(dir)).transpose()?;
+        // Another host may have stopped daemons meanwhile.
+        check_unneeded(dir, &daemon)?;
+        say!("restarting {daemon}, at which the last upgrade stopped");
+        use_this_program(dir)?;
+        restart(dir, &daemon, &mut before, &OldProgram::find(dir, &dir.daemons()?)?, disks)?;
+        return Ok(before);
     }
     let settled = if force {
         settle(dir, None)?
@@ -139,6 +152,14 @@ fn resume(dir: &ClusterDir, begun: Begun, force: bool, disks: &mut FailedDisks) 
     };
     Begun::remove(dir);
     Ok(settled)
+}
+
+/// Whether a daemon runs another program than this one, and the cluster does not recover with it, but can do without it. That is
+/// so on the way back from a program that does not work.
+fn should_go_back(dir: &ClusterDir, daemon: &Daemon, before: &State) -> Result<bool> {
+    let is_stuck = !program::is_current(dir, daemon)? && !state::recovers(dir, before);
+    interrupt::check()?;
+    Ok(is_stuck && plan::check_store(dir, daemon).and_then(|()| check_unneeded(dir, daemon)).is_ok())
 }
 
 /// Whether somebody has destroyed or removed an OSD, so that it cannot start.

@@ -96,6 +96,11 @@ impl Plan {
         self.next.extend(second.into_iter().filter(|host| last.as_deref() != Some(*host)).map(str::to_owned));
     }
 
+    /// Whether no daemon of this host has to wait for another `upgrade`.
+    pub fn is_last_pass(&self) -> bool {
+        self.later.is_empty()
+    }
+
     pub fn print(&self, dir: &ClusterDir) {
         if self.restart.is_empty() {
             say!("all running daemons in {dir} have {} already", types::version::program());

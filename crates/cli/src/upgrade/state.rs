@@ -15,8 +15,8 @@ use crate::{asok, interrupt, launch};
 const STABLE: Duration = Duration::from_secs(3);
 /// If nothing improves for so long, waiting does not help.
 const STUCK: Duration = Duration::from_secs(60);
-/// The same if it is known that copies are missing: PGs peer, and OSDs send reports every 5 s.
-const STUCK_WITHOUT_DISK: Duration = Duration::from_secs(12);
+/// The same if there is a reason to expect that, such as a failed disk. PGs peer, and OSDs send reports every 5 s.
+const STUCK_BRIEFLY: Duration = Duration::from_secs(12);
 const POLL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,12 +101,17 @@ pub(crate) fn settle(dir: &ClusterDir, before: Option<&State>) -> Result<State> 
 /// # Errors
 /// If the monitors do not answer, or the user interrupts.
 pub(super) fn settle_without_disk(dir: &ClusterDir) -> Result<State> {
-    settle_within(dir, None, STUCK_WITHOUT_DISK)
+    settle_within(dir, None, STUCK_BRIEFLY)
+}
+
+/// Whether the cluster becomes as well as `before`, without waiting long for each improvement.
+pub(super) fn recovers(dir: &ClusterDir, before: &State) -> bool {
+    settle_within(dir, Some(before), STUCK_BRIEFLY).is_ok()
 }
 
 fn settle_within(dir: &ClusterDir, before: Option<&State>, stuck: Duration) -> Result<State> {
     let (accepts_less, goal) = (before.is_none(), before.cloned());
-    let mut recovery = Recovery { accepts_less, goal, best: None, improved: Instant::now(), stuck };
+    let mut recovery = Recovery { accepts_less, goal, best: None, halfway: None, improved: Instant::now(), stuck };
     loop {
         wait::until(None, || recovery.missing(read(dir), Instant::now()))?;
         let good_since = Instant::now();
@@ -126,6 +131,9 @@ struct Recovery {
     goal: Option<State>,
     /// The least that was missing so far, in the order in which a cluster recovers.
     best: Option<[u64; 4]>,
+    /// What was missing when half of the time for an improvement was over. `best` can be too good for a long recovery to beat:
+    /// PGs that peer report nothing to recover.
+    halfway: Option<[u64; 4]>,
     improved: Instant,
     /// How long to wait for the next improvement.
     stuck: Duration,
@@ -142,7 +150,7 @@ impl Recovery {
         };
         let goal = self.goal.get_or_insert_with(|| state.perfect());
         let Some(wrong) = objection(&state, goal) else {
-            (self.best, self.improved) = (None, now);
+            (self.best, self.halfway, self.improved) = (None, None, now);
             return Ok(None);
         };
         let distance = [
@@ -151,8 +159,11 @@ impl Recovery {
             state.unclean.saturating_sub(goal.unclean),
             state.to_recover,
         ];
-        if self.best.is_none_or(|best| distance < best) {
-            (self.best, self.improved) = (Some(distance), now);
+        if now > self.improved + self.stuck / 2 {
+            self.halfway.get_or_insert(distance);
+        }
+        if self.best.is_none_or(|best| distance < best) || is_stuck && Some(distance) < self.halfway {
+            (self.best, self.halfway, self.improved) = (Some(distance), None, now);
         } else if is_stuck && self.accepts_less {
             say!("{wrong}; continuing, since that does not improve");
             self.goal = Some(state);
@@ -216,7 +227,8 @@ mod tests {
     fn stuck(before: Option<State>) -> Result<Option<String>> {
         let start = Instant::now();
         let accepts_less = before.is_none();
-        let mut recovery = Recovery { accepts_less, goal: before, best: None, improved: start, stuck: STUCK };
+        let mut recovery =
+            Recovery { accepts_less, goal: before, best: None, halfway: None, improved: start, stuck: STUCK };
         let mut say = |secs| {
             let degraded = status(3, 3, &[("active+undersized+degraded", 2)]);
             recovery.missing(Ok(degraded), start + Duration::from_secs(secs))
@@ -224,6 +236,20 @@ mod tests {
         assert!(say(1)?.is_some());
         assert!(say(50)?.is_some());
         say(120)
+    }
+
+    #[test]
+    fn a_long_recovery_counts_as_an_improvement_although_less_was_missing_while_pgs_peered() {
+        let (start, goal) = (Instant::now(), status(3, 3, &[]));
+        let (best, halfway) = (None, None);
+        let mut recovery =
+            Recovery { accepts_less: false, goal: Some(goal.clone()), best, halfway, improved: start, stuck: STUCK };
+        let mut say = |secs, unclean, to_recover| {
+            recovery.missing(Ok(State { unclean, to_recover, ..goal.clone() }), start + Duration::from_secs(secs))
+        };
+        say(0, 5, 0).unwrap();
+        (1..300).for_each(|secs| assert!(say(secs, 100, 1000 - secs).unwrap().is_some()));
+        assert!((300..400).any(|secs| say(secs, 100, 701).is_err()));
     }
 
     #[test]
