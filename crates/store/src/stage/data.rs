@@ -75,17 +75,22 @@ impl Stage<'_> {
         Ok(if onode.chunked { &self.chunk_of(onode, i / CHUNK_BLOCKS)?.0 } else { &onode.inline })
     }
 
+    /// The first block from number `i` on that has data, or else begins the next chunk.
+    fn hole_end(&mut self, onode: &Onode, i: u64) -> Result<u64> {
+        let mut later = self.chunk_with(onode, i)?.0.iter().skip((i % CHUNK_BLOCKS) as usize);
+        Ok(later.position(|block| !block.is_hole()).map_or((i + 1).next_multiple_of(CHUNK_BLOCKS), |n| i + n as u64))
+    }
+
     /// Sets blocks of one chunk at once, from number `first` on. `false` if it has done nothing, because they are not all plain, or
-    /// the chunk has data there or further on.
-    pub(super) fn append_plain_blocks(&mut self, onode: &mut Onode, first: u64, blocks: &[Block]) -> Result<bool> {
-        let at = (first % CHUNK_BLOCKS) as usize;
+    /// the object has data there.
+    pub(super) fn fill_hole(&mut self, onode: &mut Onode, first: u64, blocks: &[Block]) -> Result<bool> {
         let are_plain = blocks.iter().all(|block| matches!(block, Block::Plain { .. }));
-        if blocks.is_empty() || !are_plain || self.chunk_with(onode, first)?.0.len() > at {
+        if blocks.is_empty() || !are_plain || self.hole_end(onode, first)? < first + blocks.len() as u64 {
             return Ok(false);
         }
-        let chunk = self.chunk_to_edit(onode, first / CHUNK_BLOCKS)?;
-        chunk.0.resize(at, Block::Hole);
-        chunk.0.extend_from_slice(blocks);
+        let (chunk, at) = (self.chunk_to_edit(onode, first / CHUNK_BLOCKS)?, (first % CHUNK_BLOCKS) as usize);
+        chunk.0.resize(chunk.0.len().max(at + blocks.len()), Block::Hole);
+        chunk.0[at..at + blocks.len()].clone_from_slice(blocks);
         self.counts += Counts::plain(blocks.len() as i64);
         Ok(true)
     }
@@ -315,15 +320,16 @@ impl Stage<'_> {
         let mut pieces = Vec::new();
         while at < end {
             let i = at / BLOCK;
-            if self.chunk_with(onode, i)?.0.len() as u64 <= i % CHUNK_BLOCKS {
-                at = (at + 1).next_multiple_of(INLINE_SIZE);
+            let data = self.hole_end(onode, i)?;
+            if data > i {
+                at = data * BLOCK;
                 continue;
             }
             let stop = end.min((i + 1) * BLOCK);
-            let old = self.block(onode, i)?;
-            if !old.is_hole() && stop - at == BLOCK {
+            if stop - at == BLOCK {
                 self.set_block(onode, i, Block::Hole)?;
-            } else if !old.is_hole() {
+            } else {
+                let old = self.block(onode, i)?;
                 let mut block = self.old_block(&old);
                 block.data[(at - i * BLOCK) as usize..(stop - i * BLOCK) as usize].fill(0);
                 let phys = self.alloc(1)?[0].0;

@@ -242,7 +242,7 @@ impl Stage<'_> {
     fn put_shared_blocks(&mut self, (slot, onode): (SlotId, &mut Onode), first: u64, blocks: &[Block]) -> Result<()> {
         for part in by_chunk(first..first + blocks.len() as u64) {
             let blocks = &blocks[(part.start - first) as usize..(part.end - first) as usize];
-            if self.append_plain_blocks(onode, part.start, blocks)? {
+            if self.fill_hole(onode, part.start, blocks)? {
                 continue;
             }
             let number = part.start / CHUNK_BLOCKS;
