@@ -1,6 +1,8 @@
 //! Checks a store without changing it: opens it with a copy-on-write layer in memory, into which the log is replayed,
 //! and reads everything.
 
+mod shared_crcs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
@@ -10,6 +12,7 @@ use std::path::Path;
 use os::Coll;
 use sorted::SortedMap;
 
+use self::shared_crcs::SharedCrcs;
 use crate::alloc::{Allocator, Phys, Run};
 use crate::chunk_map::{CountedOwners, PerChunk};
 use crate::device::{Access, Devices, read_runs};
@@ -148,18 +151,12 @@ pub fn fsck_devices(devices: &Devices, superblock: &Superblock) -> Vec<Finding> 
 }
 
 fn check_devices(devices: &Devices, superblock: &Superblock, depth: Depth) -> Vec<Finding> {
-    let mut found = Vec::new();
     for device in [&devices.block, &devices.wal, &devices.kv] {
         device.drop_cached(0, device.len());
     }
-    let mut used = Used::new(superblock.size);
-    if let Err(e) = raw::claim(&mut used.alloc, devices.layout.reserved()) {
-        found.push(finding(&e));
-    }
-    let mut check = Check { devices: scratch::over(devices), found: &mut found, used, depth };
-    // redb writes once more when it closes, and only then notices some kinds of damage.
-    if let Err(e) = without_panic(|| check.run(superblock)).unwrap_or_else(|e| Err(e.into())) {
-        check.found.push(finding(&e));
+    let (mut found, disputed) = check_once(devices, superblock, depth, BTreeSet::new());
+    if depth == Depth::All && !disputed.is_empty() {
+        (found, _) = check_once(devices, superblock, depth, disputed);
     }
     // With a wrong map of used blocks, the device may only seem to be full.
     let is_space_known = !found.iter().any(|f| matches!(f.1, Remedy::None | Remedy::CountOwners));
@@ -168,6 +165,30 @@ fn check_devices(devices: &Devices, superblock: &Superblock, depth: Depth) -> Ve
         found.push(Finding(line.to_owned(), Remedy::Enlarge));
     }
     found
+}
+
+/// Reads the shared blocks of the `disputed` groups for each of their owners, and all others once. Also returns the groups
+/// that need this.
+fn check_once(
+    devices: &Devices,
+    superblock: &Superblock,
+    depth: Depth,
+    disputed: BTreeSet<u32>,
+) -> (Vec<Finding>, BTreeSet<u32>) {
+    let (mut found, mut used) = (Vec::new(), Used::new(superblock.size));
+    if let Err(e) = raw::claim(&mut used.alloc, devices.layout.reserved()) {
+        found.push(finding(&e));
+    }
+    let mut check = Check { devices: scratch::over(devices), found: &mut found, used, depth, disputed };
+    // redb writes once more when it closes, and only then notices some kinds of damage.
+    let disputed = match without_panic(|| check.run(superblock)).unwrap_or_else(|e| Err(e.into())) {
+        Ok(()) => check.used.crcs.disputed(),
+        Err(e) => {
+            check.found.push(finding(&e));
+            BTreeSet::new()
+        }
+    };
+    (found, disputed)
 }
 
 /// Replays the log of a store on raw devices in memory, with no more space than they have.
@@ -207,6 +228,8 @@ struct Check<'a> {
     found: &'a mut Vec<Finding>,
     used: Used,
     depth: Depth,
+    /// Groups of blocks that are read for each of their owners.
+    disputed: BTreeSet<u32>,
 }
 
 /// The blocks that were found so far.
@@ -217,12 +240,24 @@ struct Used {
     counted: BTreeMap<u32, Owners>,
     /// Shared blocks that cannot be read, and why.
     bad: BTreeMap<Phys, String>,
+    crcs: SharedCrcs,
 }
 
 impl Used {
     fn new(size: u64) -> Self {
-        let alloc = Allocator::new(size / BLOCK);
-        Self { alloc, recorded: BTreeMap::new(), counted: BTreeMap::new(), bad: BTreeMap::new() }
+        let (alloc, crcs) = (Allocator::new(size / BLOCK), SharedCrcs::default());
+        Self { alloc, recorded: BTreeMap::new(), counted: BTreeMap::new(), bad: BTreeMap::new(), crcs }
+    }
+
+    /// Claims a block for an owner that has this checksum, and returns whether that is its first one.
+    fn claim(&mut self, phys: Phys, crc: u32) -> bool {
+        let (is_first, (group, bit)) = (self.alloc.claim(phys), place(phys));
+        match self.recorded.get(&group).map_or(0, |owners| owners.further_of(bit)) {
+            0 => (),
+            further if is_first => self.crcs.add_first_owner(phys, crc, further),
+            _ => self.crcs.add_further_owner(phys, crc),
+        }
+        is_first
     }
 
     fn is_recorded_as_shared(&self, phys: Phys) -> bool {
@@ -451,6 +486,7 @@ impl Check<'_> {
         let (recorded, counted) = (std::mem::take(recorded), std::mem::take(counted));
         let groups: BTreeSet<&u32> = recorded.keys().chain(counted.keys()).collect();
         for group in groups.into_iter().filter(|group| counted.get(group) != recorded.get(group)) {
+            self.used.crcs.ignore(*group);
             let first = u64::from(*group) * GROUP;
             let line = format!("more or fewer objects share blocks from {first} on than is recorded");
             self.report(line, Remedy::CountOwners);
@@ -473,14 +509,14 @@ impl Check<'_> {
         for ((i, block), is_intact) in (first..).zip(&chunk.0).zip(self.read_adjacent(chunk)) {
             let why = match block {
                 Block::Hole => None,
-                Block::Plain { phys, .. } if is_intact => self.stored(&[*phys], i, owner, |_| Ok(())),
-                Block::Plain { phys, .. } => self.stored(&[*phys], i, owner, |check| check.read(block)),
+                Block::Plain { phys, crc } if is_intact => self.stored(&[*phys], *crc, i, owner, |_| Ok(())),
+                Block::Plain { phys, crc } => self.stored(&[*phys], *crc, i, owner, |check| check.read(block)),
                 // A chunk has an extent once, whatever it has of it.
                 Block::Packed(extent, _)
                     if chunk.blocks_in(extent).next().is_some_and(|(j, _)| i == first + j as u64) =>
                 {
                     let places: Vec<Phys> = extent.places().collect();
-                    self.stored(&places, i, owner, |check| check.unpack(extent))
+                    self.stored(&places, extent.crc, i, owner, |check| check.unpack(extent))
                 }
                 Block::Packed(..) => None,
             };
@@ -517,13 +553,14 @@ impl Check<'_> {
     fn stored(
         &mut self,
         places: &[Phys],
+        crc: u32,
         i: u64,
         owner: &str,
         read: impl Fn(&Self) -> Result<(), String>,
     ) -> Option<String> {
         let (mut is_first, mut is_ours) = (true, None);
         for phys in places {
-            is_first = self.used.alloc.claim(*phys);
+            is_first = self.used.claim(*phys, crc);
             if is_first {
                 continue;
             }
@@ -535,6 +572,9 @@ impl Check<'_> {
                     format!("{owner} at {}: block {phys} is used twice, or beyond the end of the disk", i * BLOCK);
                 self.report_lost(line);
             }
+        }
+        if self.disputed.contains(&place(places[0]).0) {
+            return read(self).err();
         }
         if !is_first || self.depth == Depth::Metadata {
             return self.used.bad.get(&places[0]).cloned();

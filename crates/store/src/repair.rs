@@ -228,7 +228,7 @@ mod tests {
     use crate::device::BlockDevice;
     use crate::key;
     use crate::kv::Wait;
-    use crate::onode::{INLINE_SIZE, parse_chunk_key};
+    use crate::onode::{Block, INLINE_SIZE, Onode, parse_chunk_key};
     use crate::patch::{LARGE_ATTRIBUTE, base_key};
     use crate::redb_base::RedbBase;
     use crate::sim::{CrashLoss, SimDisk};
@@ -359,6 +359,25 @@ mod tests {
         let disk = disk_with_owners(one_more);
         disk.block.write_at(BLOCK, &[0; 5 * BLOCK as usize]).unwrap();
         assert_eq!([repair_disk(&disk), repair_disk(&disk)], [(1, 2), (0, 2)]);
+    }
+
+    #[test]
+    fn of_the_owners_of_a_block_fsck_names_just_the_one_that_expects_other_data() {
+        let mut named = Vec::new();
+        for owner in 0..2 {
+            let disk = disk_with_owners(Some);
+            let (key, row) = rows(&disk, Table::Object).swap_remove(owner);
+            let mut onode: Onode = denc::from_bytes(row).unwrap();
+            let Block::Plain { crc, .. } = &mut onode.inline.0[2] else { panic!("{onode:?}") };
+            *crc ^= 1;
+            let (base, mut wrong) = (kv::open(disk.devices().kv, 1 << 20).unwrap(), Overlay::default());
+            wrong.set(Table::Object, &key, Some(&denc::to_bytes(&onode, 0)));
+            base.apply(&wrong, base.mark().unwrap()).unwrap();
+            let found = crate::fsck_devices(&disk.devices(), &superblock());
+            let [Finding(line, Remedy::OwnObject)] = &found[..] else { panic!("{found:?}") };
+            named.push(line.split_once(" at 8192: ").unwrap().0.to_owned());
+        }
+        assert_eq!(named, ["a", "b"].map(|name| format!("meta {}", object(name))));
     }
 
     fn rows(disk: &SimDisk, table: Table) -> Vec<kv::Row> {
