@@ -155,6 +155,13 @@ pub trait KvBase: Send + Sync + fmt::Debug {
     fn unused(&self, _row_bytes: u64) -> u64 {
         0
     }
+    /// The same with the smaller gaps, which are otherwise left to merges.
+    fn unused_with_small_gaps(&self, row_bytes: u64) -> u64 {
+        self.unused(row_bytes)
+    }
+    /// Segments are tiny in tests otherwise.
+    #[cfg(test)]
+    fn set_segment_bytes(&self, _bytes: usize) {}
     /// Whether a few small checkpoints fit if the device cannot grow beyond `len`, as of the last [`Self::refresh`].
     fn has_room_within(&self, _len: u64) -> bool {
         true

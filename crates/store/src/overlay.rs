@@ -16,6 +16,9 @@ use crate::row_map::{Row, RowMap};
 use crate::scanned::{KnownRange, Scanned};
 use crate::space::Space;
 
+/// The most that a checkpoint writes to mark a chunk row as removed. Neighbours have nearly the same key.
+const DROPPED_CHUNK_BYTES: u64 = 12;
+
 /// Rows that were set (`Some`) or removed (`None`), and dropped objects and omaps.
 #[derive(Debug, Default)]
 pub struct Overlay {
@@ -23,6 +26,8 @@ pub struct Overlay {
     /// All rows of these chunk or omap numbers are removed, including those in `rows`. Look-ups need not check this: numbers
     /// are never reused, and nothing refers to a dropped one.
     drops: BTreeSet<(Table, u64)>,
+    /// How many chunk rows are removed that way.
+    dropped_chunks: u64,
     /// Blocks that were taken, …
     pub taken: Vec<Run>,
     /// … and those that become free when this is checkpointed.
@@ -47,7 +52,7 @@ impl Overlay {
 
     /// The most that its checkpoint writes.
     pub fn checkpoint_bytes(&self) -> u64 {
-        self.mem_bytes() as u64 + self.index_bytes()
+        self.mem_bytes() as u64 + self.index_bytes() + self.dropped_chunks * DROPPED_CHUNK_BYTES
     }
 
     /// The part of that for long keys in indexes.
@@ -76,7 +81,7 @@ impl Overlay {
             runs.clear();
             runs.shrink_to(64);
         }
-        (self.drops, self.space) = Default::default();
+        (self.drops, self.dropped_chunks, self.space) = Default::default();
     }
 
     pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
@@ -86,6 +91,12 @@ impl Overlay {
     /// Removes all rows of a chunk or omap number.
     pub fn drop_numbered(&mut self, table: Table, id: u64) {
         self.drops.insert((table, id));
+    }
+
+    /// The same for the chunks of an object. Unlike those of an omap, its rows must all be removed by the next checkpoint.
+    pub fn drop_chunks(&mut self, id: u64, rows: usize) {
+        self.drop_numbered(Table::Chunk, id);
+        self.dropped_chunks += rows as u64;
     }
 
     /// Records that a block is no longer used.
@@ -132,6 +143,7 @@ impl Overlay {
     /// Adds the changes of a later transaction, which must be cleared before they are used again.
     fn merge(&mut self, later: &mut Self) {
         self.drops.extend(&later.drops);
+        self.dropped_chunks += later.dropped_chunks;
         self.rows.iter_mut().zip(&mut later.rows).for_each(|(rows, later)| rows.absorb(later));
         self.taken.extend(&later.taken);
         self.freed.extend(&later.freed);

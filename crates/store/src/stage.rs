@@ -563,8 +563,8 @@ impl<'a> Stage<'a> {
         self.clear_omap(&mut onode);
         self.clear_attrs(&mut onode);
         if onode.chunked {
-            self.chunks.retain(|(id, _), _| *id != onode.id);
-            self.changes.overlay.drop_numbered(Table::Chunk, onode.id);
+            let own = self.chunks.extract_if(.., |(id, _), _| *id == onode.id);
+            self.changes.overlay.drop_chunks(onode.id, own.filter(|(_, (_, is_changed))| *is_changed).count());
         }
         Ok(())
     }

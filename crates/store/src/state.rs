@@ -540,9 +540,10 @@ impl Shared {
         // Merges need some space, and the OSD cannot start without writing maps.
         let mut room = segments.room_keeping(if adds { reserve(self.size()) / 4 } else { 0 });
         if room < kept + bytes {
-            let longest = state.layers.overlays().chain([changes]).flat_map(Overlay::sizes_set).max();
-            // A merge may take the other half.
-            room += state.layers.base.unused(longest.unwrap_or(0)) / 2;
+            let longest = state.layers.overlays().chain([changes]).flat_map(Overlay::sizes_set).max().unwrap_or(0);
+            let base = &state.layers.base;
+            // A merge may take the other half. Maps may have taken all but small gaps, and removals must go on.
+            room += if adds { base.unused(longest) } else { base.unused_with_small_gaps(longest) } / 2;
         }
         if room < kept + bytes { Err((bytes, room.saturating_sub(kept))) } else { Ok(()) }
     }

@@ -531,16 +531,18 @@ impl Store {
             reclaim(&|| false)?;
         }
         let used = || shared.read_state().alloc.lock().used();
+        let attempt = || self.try_submit(Some(token), Task::Apply(txn, &packed, known, Effort::Least));
         loop {
             let before = used();
-            let result = self.try_submit(Some(token), Task::Apply(txn, &packed, known, Effort::Least));
+            let result = attempt();
             if !is_raw || !matches!(result, Err(SubmitError::NoSpace { .. })) {
                 return result;
             }
             // Removed metadata, as of a PG that a tool has deleted, is free only after a merge.
             self.await_merges(&|| used() >= before)?;
             if used() >= before {
-                return result;
+                // Rows also fit into the gaps that merges have left.
+                return attempt();
             }
         }
     }

@@ -217,3 +217,54 @@ fn replaced_rows_are_given_back_if_the_list_of_the_metadatas_space_is_full() {
     store.commit_step().unwrap();
     assert!(devices.kv.len() < 8 * MIB, "{} for rows of 6 MiB", devices.kv.len());
 }
+
+#[test]
+fn the_chunks_of_removed_objects_count_for_the_next_checkpoint() {
+    let disk = new_disk(&[]);
+    let store = open(&disk, GIB);
+    for oid in (0..32).map(object) {
+        let write = |n: u64| TxOp::Write { coll: COLL, oid: oid.clone(), off: n << 17, data: "x".into(), fadvise: 0 };
+        store.submit(0, &Transaction { ops: (0..1024).map(write).collect() }).unwrap();
+        store.commit_step().unwrap();
+    }
+    store.committer.flush().unwrap();
+    (0..32).for_each(|n| run(&store, TxOp::Remove { coll: COLL, oid: object(n) }));
+    let expected = store.reader.shared.read_state().layers.checkpoint_bytes();
+    let before = disk.block.bytes_written();
+    store.committer.flush().unwrap();
+    let written = disk.block.bytes_written() - before;
+    assert!((expected / 4..=expected).contains(&written), "{written} bytes instead of {expected}");
+}
+
+/// As when snapshots are trimmed, each of which rewrites the snapset of a head.
+#[test]
+fn rows_can_be_replaced_when_maps_have_left_only_small_gaps() {
+    let store = open(&new_disk(&[]), GIB);
+    store.reader.shared.read_state().layers.base.set_segment_bytes(2 << 20);
+    let mut states = std::iter::successors(Some(1_u64), |n| Some(n.wrapping_mul(6_364_136_223_846_793_005) + 2));
+    let mut replace = || {
+        let value = states.by_ref().take(50_000).map(|n| (n >> 40) as u8).collect();
+        run(&store, TxOp::SetAttrs { coll: COLL, oid: object(1), attrs: [("snapset".into(), value)].into() });
+    };
+    replace();
+    let unused = store.reader.shared.read_state().layers.base.unused(0);
+    set_rows_of(&store, 0..1, (unused - 7 * MIB / 4) as usize);
+    store.committer.flush().unwrap();
+    leave_free(&store, 12 * MIB);
+    (0..60).for_each(|_| replace());
+    store.close().unwrap();
+}
+
+#[test]
+fn rows_get_the_gaps_that_a_merge_is_about_to_leave() {
+    let store = open(&new_disk(&[]), GIB);
+    store.reader.shared.read_state().layers.base.set_segment_bytes(2 << 20);
+    for _ in 0..3 {
+        set_rows_of(&store, 0..160, 30 << 10);
+        store.committer.flush().unwrap();
+    }
+    leave_free(&store, 12 * MIB);
+    store.compact();
+    set_rows_of(&store, 1000..1001, 768 << 10);
+    store.close().unwrap();
+}

@@ -46,7 +46,7 @@ use denc::{DecodeError, Decoder, Encoder};
 use self::cache::BlockCache;
 use self::cells::{Blob, CELL, Cells};
 use self::merge::Merge;
-use self::room::{MERGE_MIN, held};
+use self::room::{GAP_MIN, MERGE_MIN, held};
 use self::segment::{Reading, SEGMENT_BYTES, tree_key};
 use self::storage::Storage;
 use self::version::{Run, Version, View};
@@ -295,6 +295,15 @@ impl TreeBase {
     fn visible(&self) -> Arc<View> {
         self.visible.read().unwrap_or_else(|p| p.into_inner()).clone()
     }
+
+    /// The space for rows in gaps that are larger than this.
+    fn in_gaps_above(&self, bytes: u64) -> u64 {
+        let version = self.visible().version.clone();
+        let gaps = gaps_between(version.blobs().chain(version.manifest), held(self.storage.device()));
+        let usable: u64 = gaps.into_iter().filter(|gap| *gap > bytes).sum();
+        // The next manifest is written while this one is still needed.
+        usable.saturating_sub(version.manifest.map_or(0, |blob| blob.len.next_multiple_of(CELL)))
+    }
 }
 
 impl KvBase for TreeBase {
@@ -405,13 +414,20 @@ impl KvBase for TreeBase {
     }
 
     fn unused(&self, row_bytes: u64) -> u64 {
-        let version = self.visible().version.clone();
-        let gaps = gaps_between(version.blobs().chain(version.manifest), held(self.storage.device()));
-        // Smaller gaps are left to merges. A row cannot be split, and may follow others in its segment.
-        let segment = self.segment_bytes.load(Ordering::Relaxed) as u64;
-        let usable: u64 = gaps.into_iter().filter(|gap| *gap > segment + row_bytes).sum();
-        // The next manifest is written while this one is still needed.
-        usable.saturating_sub(version.manifest.map_or(0, |blob| blob.len.next_multiple_of(CELL)))
+        // A row cannot be split, and may follow others in its segment.
+        self.in_gaps_above(self.segment_bytes.load(Ordering::Relaxed) as u64 + row_bytes)
+    }
+
+    fn unused_with_small_gaps(&self, row_bytes: u64) -> u64 {
+        // Segments shrink to fit into these, but the manifest does not.
+        let fits_manifest = self.has_room_within(held(self.storage.device()));
+        if fits_manifest { self.in_gaps_above(GAP_MIN + row_bytes) } else { self.unused(row_bytes) }
+    }
+
+    #[cfg(test)]
+    fn set_segment_bytes(&self, bytes: usize) {
+        self.lock().segment_bytes = bytes;
+        self.segment_bytes.store(bytes, Ordering::Relaxed);
     }
 
     fn has_room_within(&self, len: u64) -> bool {
