@@ -201,7 +201,7 @@ impl Search<'_> {
             let chunk = self.chunk(onode, number);
             let is_whole =
                 (number + 1) * INLINE_SIZE <= onode.size && ranges.contains_range(number * INLINE_SIZE, INLINE_SIZE);
-            if onode.held.is_some() && is_whole {
+            if onode.held.is_some() && is_whole && (number > 0 || ranges.contains_range(0, INLINE_SIZE + 1)) {
                 self.chunk_owners(onode.chunk_id(number));
             } else if let Some(chunk) = chunk {
                 self.owners_of_blocks(&chunk);
