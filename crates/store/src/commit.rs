@@ -707,6 +707,8 @@ impl Committer {
     pub fn discard_loop(&self) -> Result<(), String> {
         /// The kernel holds up reads and writes through the page cache during a discard, so a longer rest follows each.
         const REST_FACTOR: u32 = 9;
+        /// A discard that takes minutes has waited for a volume that was away.
+        const REST_MAX: Duration = Duration::from_mins(1);
         let (shared, mut checked, mut aged) = (&self.shared, Instant::now(), Instant::now());
         loop {
             if checked.elapsed() >= discard::PERIOD {
@@ -719,7 +721,7 @@ impl Committer {
             }
             let start = Instant::now();
             let until = match shared.discard_next() {
-                true => start + start.elapsed() * (1 + REST_FACTOR),
+                true => Instant::now() + (start.elapsed() * REST_FACTOR).min(REST_MAX),
                 false => checked + discard::PERIOD,
             };
             if !self.rest_until(until) {

@@ -23,7 +23,7 @@ use crate::alloc::Run;
 use crate::cache_guard::CacheGuard;
 use crate::cow;
 use crate::onode::BLOCK;
-use crate::raw::{DeviceError, Segments, disk};
+use crate::raw::{DeviceError, DiscardUnit, Segments, disk};
 use crate::ring_batch;
 use crate::volume::{self, FolderVolume, Volume, WaitForSpace};
 
@@ -92,6 +92,10 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     /// that.
     fn discard(&self, _off: u64, _len: u64) -> io::Result<bool> {
         Ok(false)
+    }
+    /// A discard frees only those of these that it covers.
+    fn discard_unit(&self) -> DiscardUnit {
+        DiscardUnit::default()
     }
     /// Returns the space of a range of a file to the file system; `false` if that is not supported.
     fn punch_hole(&self, _off: u64, _len: u64) -> io::Result<bool> {
@@ -239,7 +243,7 @@ impl Layout {
     /// Records that object data has left these blocks, and that nothing durable refers to them.
     pub fn note_freed(&self, runs: &[Run]) {
         if let Self::Raw(segments) = self {
-            runs.iter().for_each(|(first, n)| segments.note_freed(*first..first + n));
+            segments.note_freed(runs);
         }
     }
 
@@ -534,6 +538,10 @@ impl BlockDevice for FileDevice {
 
     fn discard(&self, off: u64, len: u64) -> io::Result<bool> {
         self.disk.map_or(Ok(false), |kind| disk::discard(&self.file, kind, off, len))
+    }
+
+    fn discard_unit(&self) -> DiscardUnit {
+        disk::discard_unit(&self.file).unwrap_or_default()
     }
 
     fn punch_hole(&self, off: u64, len: u64) -> io::Result<bool> {

@@ -9,16 +9,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use crate::alloc::Run;
 use crate::device::BlockDevice;
 use crate::onode::BLOCK;
 use crate::raw::SharedAllocator;
 
 /// Blocks are discarded in ranges of 4 MiB, …
 const RANGE: u64 = 1024;
-/// … once this many of them have become free; …
+/// … once this many of them have become free, or the last one; …
 const WORTH: u64 = RANGE / 4;
 /// … and shorter runs than this are left out: many small discards take longer than they gain.
 const RUN_MIN: u64 = 32;
@@ -26,10 +27,45 @@ const RUN_MIN: u64 = 32;
 /// How many ranges are remembered, 4 TiB. What is forgotten is discarded when more of it becomes free.
 const RANGES_MAX: usize = 1 << 20;
 
+/// After so many errors in a row, a device is given up. Each is followed by a pause of up to 15 s.
+const ERRORS_MAX: u32 = 100;
+
+/// What a device frees only as a whole, such as a chunk of a thin volume. In bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiscardUnit {
+    /// Not zero.
+    pub len: u64,
+    /// Where the first whole one begins.
+    pub first: u64,
+}
+
+impl Default for DiscardUnit {
+    fn default() -> Self {
+        Self { len: BLOCK, first: 0 }
+    }
+}
+
+impl DiscardUnit {
+    fn blocks(self) -> u64 {
+        self.len / BLOCK
+    }
+
+    /// These blocks, with the rest of the units that they touch.
+    fn widen(self, blocks: Range<u64>) -> Range<u64> {
+        let shift = self.len - self.first % self.len;
+        let start = ((blocks.start * BLOCK + shift) / self.len * self.len).saturating_sub(shift);
+        let end = (blocks.end * BLOCK + shift).next_multiple_of(self.len) - shift;
+        start / BLOCK..end.div_ceil(BLOCK)
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Discards {
+    unit: DiscardUnit,
     freed: Mutex<Freed>,
-    unsupported: AtomicBool,
+    /// How many discards have failed since the last that succeeded.
+    errors: AtomicU32,
+    has_ended: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -77,23 +113,38 @@ impl Freed {
         self.blocks.remove(&range);
         Some(range)
     }
+
+    fn forget_due(&mut self, ranges: Range<u64>) {
+        for range in self.due.extract_if(ranges, |_| true) {
+            self.blocks.remove(&range);
+        }
+    }
 }
 
 impl Discards {
+    pub fn new(unit: DiscardUnit) -> Self {
+        Self { unit, ..Self::default() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Freed> {
         self.freed.lock().unwrap_or_else(|p| p.into_inner())
     }
 
-    pub fn add(&self, blocks: Range<u64>) {
-        if self.unsupported.load(Ordering::Relaxed) {
+    /// Records that these blocks have become free. Sorted runs take the least time.
+    pub fn add(&self, runs: &[Run], free: &SharedAllocator) {
+        if self.has_ended.load(Ordering::Relaxed) {
             return;
         }
-        let mut freed = self.lock();
-        let mut at = blocks.start;
-        while at < blocks.end {
-            let end = (at / RANGE + 1) * RANGE;
-            freed.add(at / RANGE, end.min(blocks.end) - at);
-            at = end;
+        let parts = runs.iter().flat_map(|&(first, n)| {
+            let in_range = move |range: u64| (first + n).min((range + 1) * RANGE) - first.max(range * RANGE);
+            (first / RANGE..(first + n).div_ceil(RANGE)).map(move |range| (range, in_range(range)))
+        });
+        for parts in parts.collect::<Vec<_>>().chunk_by(|a, b| a.0 == b.0) {
+            let (range, blocks) = (parts[0].0, parts.iter().map(|(_, blocks)| blocks).sum());
+            let end = (range + 1) * RANGE;
+            // However few the last blocks of a range are, no more will follow.
+            let is_worth_it = blocks >= WORTH || free.lock().bitmap().next_present(range * RANGE..end) >= end;
+            self.lock().add(range, if is_worth_it { WORTH } else { blocks });
         }
     }
 
@@ -102,32 +153,63 @@ impl Discards {
         self.lock().age();
     }
 
-    /// Whether [`Self::age`] would change anything.
-    pub fn has_waiting(&self) -> bool {
-        let freed = self.lock();
-        !freed.new.is_empty() || !freed.waiting.is_empty()
-    }
-
-    /// Discards what is free in one range; `false` if there is nothing to do.
-    pub fn run(&self, device: &dyn BlockDevice, free: &SharedAllocator) -> bool {
+    /// Discards what is free in one range; `false` if there is nothing to do for now. What is free for us may be in use for
+    /// another process that has taken the disk over, so `check_owner` must succeed first.
+    pub fn run(
+        &self,
+        device: &dyn BlockDevice,
+        free: &SharedAllocator,
+        check_owner: impl FnOnce() -> io::Result<()>,
+    ) -> bool {
         // On a full disk, writes might need just these blocks.
-        if self.unsupported.load(Ordering::Relaxed) || !free.can_spare(RANGE) {
+        if self.has_ended.load(Ordering::Relaxed) || !free.can_spare(RANGE + 2 * self.unit.blocks()) {
             return false;
         }
         let next = self.lock().next();
         let Some(range) = next else { return false };
-        for run in free.take_free(range * RANGE..(range + 1) * RANGE, RUN_MIN) {
-            let discarded = device.discard(run.start * BLOCK, (run.end - run.start) * BLOCK);
-            free.give_back(run);
-            // The space is free in any case.
-            if !matches!(discarded, Ok(true)) && !self.unsupported.swap(true, Ordering::Relaxed) {
-                match discarded {
-                    Ok(_) => tracing::info!("the device does not support discard"),
-                    Err(e) => tracing::warn!("the device is no longer told which space is free: {e}"),
-                }
-            }
+        if let Err(e) = check_owner() {
+            return self.end(Some(&e));
         }
-        true
+        let (blocks, mut result) = (self.unit.widen(range * RANGE..(range + 1) * RANGE), Ok(true));
+        for run in free.take_free(blocks.clone(), RUN_MIN.max(self.unit.blocks())) {
+            if matches!(result, Ok(true)) {
+                result = device.discard(run.start * BLOCK, (run.end - run.start) * BLOCK);
+            }
+            // The space is free in any case.
+            free.give_back(run);
+        }
+        match result {
+            Ok(true) => {
+                self.errors.store(0, Ordering::Relaxed);
+                // A large unit has several ranges.
+                self.lock().forget_due(blocks.start.div_ceil(RANGE)..blocks.end / RANGE);
+                true
+            }
+            Ok(false) => self.end(None),
+            Err(e) => self.retry_later(range, &e),
+        }
+    }
+
+    /// The path to a volume may be down for a while. Returns `false`.
+    fn retry_later(&self, range: u64, error: &io::Error) -> bool {
+        match self.errors.fetch_add(1, Ordering::Relaxed) + 1 {
+            1 => tracing::warn!("a discard has failed, and will be repeated: {error}"),
+            ERRORS_MAX.. => return self.end(Some(error)),
+            _ => (),
+        }
+        self.lock().add(range, WORTH);
+        false
+    }
+
+    /// Stops discarding for good. Returns `false`.
+    fn end(&self, error: Option<&io::Error>) -> bool {
+        self.has_ended.store(true, Ordering::Relaxed);
+        *self.lock() = Freed::default();
+        match error {
+            None => tracing::info!("the device does not support discard"),
+            Some(e) => tracing::warn!("the device is no longer told which space is free: {e}"),
+        }
+        false
     }
 }
 
@@ -175,13 +257,90 @@ mod tests {
         alloc.free((3 * RANGE, 100));
         let free = SharedAllocator::new(alloc);
         let used = free.lock().used();
-        discards.add(RANGE + 10..RANGE + 310);
-        discards.add(3 * RANGE..3 * RANGE + 100);
+        discards.add(&[(RANGE + 10, 300), (3 * RANGE, 100)], &free);
         discards.age();
         discards.age();
-        assert!(discards.run(&*disk.block, &free));
+        assert!(discards.run(&*disk.block, &free, || Ok(())));
         assert_eq!((disk.discarded(), free.lock().used()), (300 * BLOCK, used));
-        assert!(!discards.run(&*disk.block, &free), "100 blocks are not worth it");
+        assert!(!discards.run(&*disk.block, &free, || Ok(())), "100 blocks are not worth it");
+    }
+
+    /// A device whose first half is in use.
+    struct Lab {
+        disk: SimDisk,
+        free: SharedAllocator,
+        discards: Discards,
+    }
+
+    impl Lab {
+        fn new(unit: DiscardUnit) -> Self {
+            let mut alloc = Allocator::new(40 * RANGE);
+            assert!(alloc.claim_all(1..20 * RANGE));
+            Self { disk: SimDisk::new(), free: SharedAllocator::new(alloc), discards: Discards::new(unit) }
+        }
+
+        fn delete(&self, run: Run) {
+            self.free.lock().free(run);
+            self.discards.add(&[run], &self.free);
+        }
+
+        fn run(&self) -> bool {
+            self.discards.run(&*self.disk.block, &self.free, || Ok(()))
+        }
+
+        /// The number of blocks in each step.
+        fn discard_all(&self) -> Vec<u64> {
+            (0..2).for_each(|_| self.discards.age());
+            let step = || {
+                let before = self.disk.discarded();
+                self.run().then(|| (self.disk.discarded() - before) / BLOCK)
+            };
+            std::iter::from_fn(step).collect()
+        }
+    }
+
+    #[test]
+    fn a_range_is_discarded_again_when_its_last_blocks_are_free() {
+        let lab = Lab::new(DiscardUnit::default());
+        let steps = [(RANGE, 1000), (RANGE + 1000, 20), (RANGE + 1020, 4)].map(|run| {
+            lab.delete(run);
+            lab.discard_all()
+        });
+        assert_eq!(steps, [vec![1000], vec![], vec![RANGE]]);
+    }
+
+    #[test]
+    fn large_units_of_a_device_are_discarded_whole() {
+        // As for a partition that begins at 1 MiB, on a thin volume with chunks of 16 MiB.
+        let unit = DiscardUnit { len: 16 << 20, first: 15 << 20 };
+        assert_eq!([0..1, 3839..3841].map(|blocks| unit.widen(blocks)), [0..3840, 0..3840 + 4096]);
+        let lab = Lab::new(unit);
+        lab.delete((3840, 2 * 4096));
+        assert_eq!(lab.discard_all(), [4096, 2 * 4096, 4096]);
+    }
+
+    #[test]
+    fn a_discard_that_fails_is_repeated_but_not_for_ever() {
+        let lab = Lab::new(DiscardUnit::default());
+        for (range, errors, expected) in [(1, ERRORS_MAX - 1, 1), (2, 3, 1), (3, ERRORS_MAX, 0)] {
+            lab.delete((range * RANGE, RANGE));
+            lab.disk.fail_after(Some(0));
+            (0..errors).for_each(|_| assert!(lab.discard_all().is_empty()));
+            lab.disk.fail_after(None);
+            assert_eq!(lab.discard_all().len(), expected, "after {errors} errors");
+        }
+        assert_eq!(lab.free.lock().used(), 17 * RANGE);
+    }
+
+    #[test]
+    fn ranges_that_are_due_are_not_discarded_once_the_disk_was_taken_over() {
+        let lab = Lab::new(DiscardUnit::default());
+        lab.delete((RANGE, 3 * RANGE));
+        (0..2).for_each(|_| lab.discards.age());
+        assert!(lab.run());
+        assert!(!lab.discards.run(&*lab.disk.block, &lab.free, || Err(io::Error::other("taken over"))));
+        assert!(!lab.run(), "even if the label cannot be read now");
+        assert_eq!(lab.disk.discarded(), RANGE * BLOCK);
     }
 
     /// Block by block, this takes minutes.
@@ -195,11 +354,11 @@ mod tests {
     #[test]
     fn nobody_gets_blocks_while_they_are_being_discarded() {
         let (discards, free) = (Discards::default(), SharedAllocator::new(Allocator::new(10 * RANGE)));
-        discards.add(RANGE..2 * RANGE);
+        discards.add(&[(RANGE, RANGE)], &free);
         discards.age();
         discards.age();
         let device = Watchful::new(&free);
-        assert!(discards.run(&device, &free));
+        assert!(discards.run(&device, &free, || Ok(())));
         assert_eq!(device.blocks(), RANGE);
     }
 

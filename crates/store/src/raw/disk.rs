@@ -2,7 +2,7 @@
 
 #![allow(unsafe_code, reason = "some system calls have no safe interface")]
 
-use std::fs::{File, TryLockError};
+use std::fs::{File, Metadata, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::device::Access;
-use crate::raw::DeviceError;
+use crate::raw::{DeviceError, DiscardUnit};
 use crate::superblock::{DYING, DYING_POLL};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,8 +80,24 @@ pub fn open_exclusively(path: &Path, access: Access) -> Result<(File, Kind), Dev
 
 /// The kernel's folder for a block device.
 fn in_sysfs(path: &Path) -> Option<PathBuf> {
-    let meta = std::fs::metadata(path).ok().filter(|meta| meta.file_type().is_block_device())?;
-    Some(format!("/sys/dev/block/{}:{}", libc::major(meta.rdev()), libc::minor(meta.rdev())).into())
+    sysfs_of(&std::fs::metadata(path).ok()?)
+}
+
+fn sysfs_of(meta: &Metadata) -> Option<PathBuf> {
+    let (major, minor) = (libc::major(meta.rdev()), libc::minor(meta.rdev()));
+    meta.file_type().is_block_device().then(|| format!("/sys/dev/block/{major}:{minor}").into())
+}
+
+/// What a block device discards only as a whole; `None` if it does not say.
+pub fn discard_unit(file: &File) -> Option<DiscardUnit> {
+    discard_unit_in(&sysfs_of(&file.metadata().ok()?)?)
+}
+
+fn discard_unit_in(sys: &Path) -> Option<DiscardUnit> {
+    let number = |name: &str| std::fs::read_to_string(sys.join(name)).ok()?.trim().parse::<u64>().ok();
+    // A partition has the queue of its disk.
+    let len = number("queue/discard_granularity").or_else(|| number("../queue/discard_granularity"))?;
+    (len > 0).then(|| DiscardUnit { len, first: number("discard_alignment").unwrap_or(0) })
 }
 
 fn is_read_only(path: &Path) -> bool {
@@ -200,5 +216,25 @@ pub fn discard(file: &File, kind: Kind, off: u64, len: u64) -> io::Result<bool> 
     match io::Error::last_os_error() {
         e if matches!(e.raw_os_error(), Some(libc::EOPNOTSUPP | libc::ENOTTY | libc::ENOSYS)) => Ok(false),
         e => Err(e),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_discards_the_units_of_its_disk_at_its_own_offset() {
+        let disk = std::env::temp_dir().join(format!("spirula-sysfs-{}", std::process::id()));
+        ["queue", "sda1"].iter().for_each(|folder| fs::create_dir_all(disk.join(folder)).unwrap());
+        fs::write(disk.join("sda1/discard_alignment"), "3145728\n").unwrap();
+        let found = ["0\n", "4194304\n"].map(|granularity| {
+            fs::write(disk.join("queue/discard_granularity"), granularity).unwrap();
+            [&disk, &disk.join("sda1")].map(|sys| discard_unit_in(sys))
+        });
+        fs::remove_dir_all(&disk).unwrap();
+        assert_eq!(found, [[None, None], [0, 3 << 20].map(|first| Some(DiscardUnit { len: 4 << 20, first }))]);
     }
 }

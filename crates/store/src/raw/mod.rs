@@ -30,6 +30,7 @@ use sorted::SortedMap;
 use types::Uuid;
 
 pub use contents::{Contents, Identity, check_not_in_use, contents, identify, wipe};
+pub use discard::DiscardUnit;
 pub use disk::partition_paths;
 pub use label::Role;
 pub use newest::CREATED_FILE;

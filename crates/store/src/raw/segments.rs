@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockReadGuard, RwLoc
 use os::DeviceSpace;
 
 use crate::aligned::AlignedBuf;
-use crate::alloc::Allocator;
+use crate::alloc::{Allocator, Run};
 use crate::device::BlockDevice;
 use crate::onode::BLOCK;
 use crate::raw::discard::{self, Discards};
@@ -178,22 +178,19 @@ impl Segments {
 
     /// From now on, the device is told which space is free.
     pub fn enable_discards(&self) {
-        self.discards.get_or_init(Discards::default);
+        self.discards.get_or_init(|| Discards::new(self.block.discard_unit()));
     }
 
     /// Records that blocks are free.
-    pub fn note_freed(&self, blocks: Range<u64>) {
-        if let Some(discards) = self.discards.get() {
-            discards.add(blocks);
+    pub fn note_freed(&self, runs: &[Run]) {
+        if let Some((discards, space)) = self.discards.get().zip(self.space(Role::Block)) {
+            discards.add(runs, &space);
         }
     }
 
     /// See [`Discards::age`].
     pub fn age_discards(&self) {
-        // What is free for us may be in use for another process that has taken the disk over.
-        if let Some(discards) = self.discards.get().filter(|discards| discards.has_waiting())
-            && self.check_not_taken_over().is_ok()
-        {
+        if let Some(discards) = self.discards.get() {
             discards.age();
         }
     }
@@ -206,7 +203,8 @@ impl Segments {
     /// Discards one large range of free space; `false` if there is none.
     pub fn discard(&self) -> bool {
         let (discards, space) = (self.discards.get(), self.space(Role::Block));
-        discards.zip(space).is_some_and(|(discards, space)| discards.run(&*self.block, &space))
+        let check_owner = || self.check_not_taken_over();
+        discards.zip(space).is_some_and(|(discards, space)| discards.run(&*self.block, &space, check_owner))
     }
 
     fn read_map(&self) -> RwLockReadGuard<'_, Map> {
@@ -371,7 +369,7 @@ impl Segments {
             space.give_back(piece.first..piece.first + piece.blocks);
         }
         if piece.on == Role::Block {
-            self.note_freed(piece.first..piece.first + piece.blocks);
+            self.note_freed(&[(piece.first, piece.blocks)]);
         }
     }
 
