@@ -91,6 +91,9 @@ impl Bench {
         if let Some(object) = number("object_size") {
             block = block.min(object);
         }
+        if block > os::OBJECT_SIZE_MAX {
+            return Err((EINVAL, "block 'size' must be less than 4 GiB, the limit of an object".into()));
+        }
         if available < (2 * DEPTH * block).max(256 << 20) {
             return Err((ENOSPC, "the disk is too full for a benchmark".into()));
         }
@@ -175,5 +178,15 @@ mod tests {
         assert_eq!(asked(r#"{"prefix":"bench"}"#, 1 << 20).unwrap_err().0, ENOSPC);
         let bench = asked(r#"{"prefix":"bench"}"#, 1 << 40).unwrap();
         assert_eq!((bench.count, bench.block.len()), (1 << 30, 4 << 20));
+    }
+
+    #[test]
+    fn a_block_that_no_object_can_hold_is_refused_whatever_the_options_allow() {
+        let mut cfg = Config::daemon();
+        for option in ["osd_bench_max_block_size", "osd_bench_large_size_max_throughput"] {
+            cfg.set(option, "4G", types::options::Source::Override).unwrap();
+        }
+        let args = Args::parse(&[r#"{"prefix":"bench","size":4294967296}"#.to_owned()]).unwrap();
+        assert_eq!(Bench::new(&args, &cfg, 0).unwrap_err().0, EINVAL);
     }
 }

@@ -124,10 +124,9 @@ impl PeerSpace {
     }
 
     /// Counts a transaction for our own store, so that further writes and pushes are not admitted for the same space.
+    /// Also if there is plenty: one input may release all the writes that have waited for it.
     pub(crate) fn submitted(&mut self, txn: &Transaction) {
-        if self.local_free < LOW_SPACE {
-            self.take(space_for_contents(txn));
-        }
+        self.take(space_for_contents(txn));
     }
 
     fn take(&mut self, bytes: u64) {
@@ -487,6 +486,16 @@ mod tests {
             space.begin_input();
             assert!(fits_with(&mut space, 30));
         }
+    }
+
+    #[test]
+    fn space_can_become_low_within_one_input() {
+        let (mut space, data) = (PeerSpace::default(), vec![1; 4 << 20].into());
+        space.set_local(LOW_SPACE + (1 << 20), 1 << 40);
+        assert!(!space.is_low());
+        let write = TxOp::Write { coll: Coll::Meta, oid: GHObject::min(), off: 0, data, fadvise: 0 };
+        space.submitted(&Transaction { ops: vec![write] });
+        assert!(space.is_low() && !space.fits(NOW, 2, LOW_SPACE, Reserve::Usual));
     }
 
     #[test]
