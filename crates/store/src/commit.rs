@@ -720,10 +720,10 @@ impl Committer {
                 }
             }
             let start = Instant::now();
-            let until = match shared.discard_next() {
-                true => Instant::now() + (start.elapsed() * REST_FACTOR).min(REST_MAX),
-                false => checked + discard::PERIOD,
-            };
+            let goes_on = shared.discard_next();
+            // Also after one that has failed, which may have taken long.
+            let rested = Instant::now() + (start.elapsed() * REST_FACTOR).min(REST_MAX);
+            let until = if goes_on { rested } else { rested.max(checked + discard::PERIOD) };
             if !self.rest_until(until) {
                 return Ok(());
             }

@@ -581,6 +581,7 @@ impl BlockDevice for FileDevice {
     fn check_size(&self) -> io::Result<()> {
         let (name, was) = (&self.name, self.len());
         match self.disk.and_then(|_| disk::len(&self.file).ok()) {
+            Some(0) if was > 0 => Err(io::Error::other(format!("{name} has disappeared: see `dmesg` for the cause"))),
             Some(size) if size < was => {
                 Err(io::Error::other(format!("{name} has shrunk from {was} to {size} bytes: give it its size back")))
             }
@@ -819,6 +820,8 @@ mod tests {
         assert!(error().starts_with(&format!("{}: Bad file descriptor", path.display())), "{}", error());
         file.set_len(4096).unwrap();
         assert!(error().starts_with(&format!("{} has shrunk from 8192 to 4096 bytes", path.display())), "{}", error());
+        file.set_len(0).unwrap();
+        assert!(error().starts_with(&format!("{} has disappeared", path.display())), "{}", error());
         std::fs::remove_file(path).unwrap();
     }
 

@@ -74,6 +74,8 @@ mod tests {
         Store::open_unthreaded(&dir, Options::default()).unwrap().close().unwrap();
         assert_eq!(fsck(&dir), []);
         assert_eq!(Store::grow(&dir, 64 << 20).unwrap(), 64 << 20);
+        // Too large for ext4, but not for XFS.
+        std::assert_matches!(Store::grow(&dir, 1 << 45), Ok(size) if size == 64 << 20 || size == 1 << 45);
         std::fs::remove_dir_all(dir).unwrap();
     }
 }

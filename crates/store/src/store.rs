@@ -210,7 +210,7 @@ impl Store {
 
     /// Raises the maximum size of the store in `dir`, which must not be in use. A store cannot shrink, since its data
     /// may lie anywhere. On raw devices, the store gets all of their space, whatever `size` is. On a full file system it keeps
-    /// its size, so that it can still be opened to delete data. Returns the size.
+    /// its size, so that it can still be opened to delete data; also if no file can be that large. Returns the size.
     ///
     /// # Errors
     /// If there is no store, or it cannot be changed.
@@ -227,6 +227,13 @@ impl Store {
         match growth::enlarge_files(dir, &*devices.block, superblock, size) {
             Err(e) if is_full(&e) => {
                 tracing::warn!("{}: the store cannot grow until a later start: {e}", dir.display());
+                Ok(Superblock::read(dir)?.size)
+            }
+            Err(e) if e.kind() == ErrorKind::FileTooLarge => {
+                tracing::warn!(
+                    "{}: the store keeps its size: its file system allows no file of {size} bytes",
+                    dir.display()
+                );
                 Ok(Superblock::read(dir)?.size)
             }
             size => Ok(size?),

@@ -27,7 +27,7 @@ const RUN_MIN: u64 = 32;
 /// How many ranges are remembered, 4 TiB. What is forgotten is discarded when more of it becomes free.
 const RANGES_MAX: usize = 1 << 20;
 
-/// After so many errors in a row, a device is given up. Each is followed by a pause of up to 15 s.
+/// After so many errors in a row, a device is given up. Each is followed by a pause.
 const ERRORS_MAX: u32 = 100;
 
 /// What a device frees only as a whole, such as a chunk of a thin volume. In bytes.
@@ -171,7 +171,9 @@ impl Discards {
             return self.end(Some(&e));
         }
         let (blocks, mut result) = (self.unit.widen(range * RANGE..(range + 1) * RANGE), Ok(true));
-        for run in free.take_free(blocks.clone(), RUN_MIN.max(self.unit.blocks())) {
+        let runs = free.take_free(blocks.clone(), RUN_MIN.max(self.unit.blocks()));
+        let is_tried = !runs.is_empty();
+        for run in runs {
             if matches!(result, Ok(true)) {
                 result = device.discard(run.start * BLOCK, (run.end - run.start) * BLOCK);
             }
@@ -180,7 +182,9 @@ impl Discards {
         }
         match result {
             Ok(true) => {
-                self.errors.store(0, Ordering::Relaxed);
+                if is_tried {
+                    self.errors.store(0, Ordering::Relaxed);
+                }
                 // A large unit has several ranges.
                 self.lock().forget_due(blocks.start.div_ceil(RANGE)..blocks.end / RANGE);
                 true
@@ -325,7 +329,11 @@ mod tests {
         for (range, errors, expected) in [(1, ERRORS_MAX - 1, 1), (2, 3, 1), (3, ERRORS_MAX, 0)] {
             lab.delete((range * RANGE, RANGE));
             lab.disk.fail_after(Some(0));
-            (0..errors).for_each(|_| assert!(lab.discard_all().is_empty()));
+            for _ in 0..errors {
+                // This range is in use again, so it shows nothing about the device.
+                lab.discards.add(&[(0, RANGE)], &lab.free);
+                assert!(lab.discard_all().iter().all(|blocks| *blocks == 0));
+            }
             lab.disk.fail_after(None);
             assert_eq!(lab.discard_all().len(), expected, "after {errors} errors");
         }

@@ -311,8 +311,9 @@ impl Disks {
     /// Lets a store use all of its devices after they became larger. Returns the size of the main one.
     fn grow(&self) -> Result<u64, OpenError> {
         let (devices, superblock) = self.devices()?;
-        for (role, _, device) in self.0.iter().filter(|(role, ..)| *role != Role::Block) {
-            let mut label = self.label(*role, None)?;
+        // The log keeps its size, so its device may get its old one back.
+        if let Some(device) = self.get(Role::Db) {
+            let mut label = self.label(Role::Db, None)?;
             if label.superblock.size < device.len() {
                 label.superblock.size = device.len();
                 label.written += 1;

@@ -142,8 +142,10 @@ impl Segments {
     ) -> io::Result<Self> {
         let kv = label.kv.clone();
         let space_of = |(device, db_label): &(Arc<dyn BlockDevice>, &Label)| {
-            let mut free = Allocator::new(device.len() / BLOCK);
             let pieces = kv.pieces.iter().filter(|piece| piece.on == Role::Db).map(|p| p.first..p.first + p.blocks);
+            // Not beyond the size in its label, or shrinking it to that would go unnoticed. Earlier versions have gone beyond.
+            let end = pieces.clone().map(|piece| piece.end).fold(db_label.superblock.size / BLOCK, u64::max);
+            let mut free = Allocator::new(end.min(device.len() / BLOCK));
             claim(&mut free, fixed(db_label).into_iter().chain(pieces))?;
             Ok::<_, io::Error>(SharedAllocator::new(free))
         };
@@ -262,8 +264,8 @@ impl Segments {
 
     /// The space on the device for metadata, if there is one.
     pub fn db_space(&self) -> Option<DeviceSpace> {
-        let (db, space) = self.db.as_ref().zip(self.db_space.as_ref())?;
-        Some(DeviceSpace { size: db.len(), used: space.lock().used() * BLOCK })
+        let space = self.db_space.as_ref()?.lock();
+        Some(DeviceSpace { size: space.blocks() * BLOCK, used: space.used() * BLOCK })
     }
 
     /// The same for the device that only has the log.

@@ -453,6 +453,31 @@ fn a_store_uses_all_of_a_device_that_became_larger() {
 }
 
 #[test]
+fn faster_devices_can_get_their_old_size_back_until_the_store_uses_more() {
+    let lab = Lab::new("grow-faster");
+    let resize = |size| ["db", "wal"].map(|name| Some(lab.device(name, size)));
+    let [db, wal] = resize(64 * MIB);
+    let dir = lab.mkfs("osd.1", &DevicePaths { db, wal, block: lab.device("block", 100 * MIB) }).unwrap();
+    resize(128 * MIB);
+    // As a tool does, without growing it.
+    let store = Store::open_unthreaded(&dir, options()).unwrap();
+    let mut rng = Rng(1);
+    let keys = [("key".into(), (0..MIB).map(|_| rng.next() as u8).collect())].into();
+    let set = Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(0), keys }] };
+    [first_txn(), set].iter().for_each(|txn| store.submit(0, txn).unwrap());
+    store.close().unwrap();
+    resize(64 * MIB);
+    assert_eq!(fsck(&dir), []);
+
+    resize(128 * MIB);
+    Store::grow(&dir, 0).unwrap();
+    lab.device("wal", 64 * MIB);
+    assert_eq!(fsck(&dir), []);
+    resize(64 * MIB);
+    assert!(error(Store::open_unthreaded(&dir, options())).contains("db has shrunk"));
+}
+
+#[test]
 fn a_superblock_that_was_wiped_is_restored_from_its_copy_unless_something_else_is_there() {
     let lab = Lab::new("wiped");
     let dir = lab.store("osd.1");
