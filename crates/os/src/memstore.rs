@@ -195,6 +195,37 @@ pub struct MemStore {
     key_lookups_fail: bool,
     /// In bytes; `None`: as if on a disk of 10 GiB.
     size: Option<u64>,
+    /// The bytes of all objects' data and metadata. An OSD asks for them before each write.
+    used: (u64, u64),
+}
+
+/// The object that an op may create, change or remove, and the second one of a rename.
+fn changed_by(op: &TxOp) -> [Option<(Coll, &GHObject)>; 2] {
+    match op {
+        TxOp::MkColl { .. } | TxOp::RmColl { .. } | TxOp::SplitColl { .. } | TxOp::MergeColl { .. } => [None, None],
+        TxOp::MoveRename { coll, oid, dest_coll, dest } => {
+            let (from, to) = ((row(*coll), oid), (row(*dest_coll), dest));
+            [Some(from), (to != from).then_some(to)]
+        }
+        TxOp::Clone { coll, dest: oid, .. }
+        | TxOp::CloneRange { coll, dest: oid, .. }
+        | TxOp::Create { coll, oid, .. }
+        | TxOp::Touch { coll, oid, .. }
+        | TxOp::SetAllocHint { coll, oid, .. }
+        | TxOp::Write { coll, oid, .. }
+        | TxOp::Zero { coll, oid, .. }
+        | TxOp::Truncate { coll, oid, .. }
+        | TxOp::Remove { coll, oid, .. }
+        | TxOp::SetAttrs { coll, oid, .. }
+        | TxOp::SpliceAttr { coll, oid, .. }
+        | TxOp::RmAttr { coll, oid, .. }
+        | TxOp::RmAttrs { coll, oid, .. }
+        | TxOp::OmapClear { coll, oid, .. }
+        | TxOp::OmapSet { coll, oid, .. }
+        | TxOp::OmapRm { coll, oid, .. }
+        | TxOp::OmapRmRange { coll, oid, .. }
+        | TxOp::OmapSetHeader { coll, oid, .. } => [Some((row(*coll), oid)), None],
+    }
 }
 
 /// The key in `rows` for a collection's objects.
@@ -366,6 +397,18 @@ impl MemStore {
     }
 
     fn apply_op(&mut self, op: &TxOp) -> Result<(), ApplyError> {
+        let used = |store: &Self| {
+            let objects = changed_by(op).into_iter().flatten().filter_map(|(row, oid)| store.rows.get(&row)?.get(oid));
+            objects.fold((0, 0), |(data, metadata), o| (data + o.space().stored, metadata + o.metadata_bytes()))
+        };
+        let before = used(self);
+        self.change(op)?;
+        let after = used(self);
+        self.used = (self.used.0 + after.0 - before.0, self.used.1 + after.1 - before.1);
+        Ok(())
+    }
+
+    fn change(&mut self, op: &TxOp) -> Result<(), ApplyError> {
         match op {
             TxOp::MkColl { coll, bits } => {
                 if self.colls.contains_key(coll) {
@@ -500,9 +543,7 @@ impl MemStore {
 impl ObjectRead for MemStore {
     fn statfs(&self) -> Statfs {
         let total = self.size.unwrap_or(10 << 30);
-        let objects = || self.rows.values().flat_map(BTreeMap::values);
-        let stored = objects().map(|o| o.space().stored).sum();
-        let internal_metadata = objects().map(|o| o.metadata_bytes()).sum();
+        let (stored, internal_metadata) = self.used;
         let available = total.saturating_sub(stored + internal_metadata);
         Statfs { total, available, allocated: stored, stored, internal_metadata, ..Statfs::default() }
     }

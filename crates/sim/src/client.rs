@@ -223,7 +223,7 @@ impl SimClient {
     /// The same in any length. Its period is a prime, so that blocks in the wrong place do not look alike.
     fn unique_of(&mut self, len: usize) -> Bytes {
         let period: Vec<u8> = self.unique().iter().copied().cycle().take(251).collect();
-        period.into_iter().cycle().take(len).collect()
+        Bytes::from(period.repeat(len.div_ceil(251))).slice(..len)
     }
 
     fn key(&mut self) -> String {

@@ -650,6 +650,14 @@ impl SimDisk {
         self.disks().devices()
     }
 
+    /// Lets the store of a raw disk use all of its devices, as an OSD does when it starts.
+    ///
+    /// # Errors
+    /// As when a store is opened.
+    pub fn grow(&self) -> Result<u64, OpenError> {
+        self.disks().grow()
+    }
+
     /// An empty disk on a file system of this size.
     pub fn within(size: u64) -> (Self, Arc<SimSpace>) {
         let space = SimSpace::new(size);

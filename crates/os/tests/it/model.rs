@@ -110,3 +110,18 @@ fn a_page_of_an_omap_ends_early_if_the_values_are_large() {
     assert_eq!([page(None), page(Some(b"2")), page(Some(b"3"))], [(2, true), (2, false), (1, false)]);
     assert_eq!(s.whole_omap(COLL, &a()).unwrap().len(), 5);
 }
+
+#[test]
+fn the_space_in_use_follows_clones_renames_and_removals() {
+    let b = || object("b", 0);
+    let rename = |oid, dest| TxOp::MoveRename { coll: COLL, oid, dest_coll: COLL, dest };
+    let header = TxOp::OmapSetHeader { coll: COLL, oid: a(), header: Bytes::from_static(b"12") };
+    let mut s = store(vec![write(a(), 0, b"abc"), header]);
+    let clone = TxOp::Clone { coll: COLL, oid: a(), dest: b() };
+    let ops = [clone, rename(a(), a()), rename(a(), b()), TxOp::Remove { coll: COLL, oid: b() }];
+    let used = ops.map(|op| {
+        s.apply(&Transaction { ops: vec![op] }).unwrap();
+        (s.statfs().stored, s.statfs().internal_metadata)
+    });
+    assert_eq!(used, [(6, 4), (6, 4), (3, 2), (0, 0)]);
+}

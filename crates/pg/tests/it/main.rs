@@ -30,6 +30,9 @@ use os::ObjectRead;
 use types::OsdId;
 use types::osd_op::watch_op;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs one command and returns its result, if it has one.
 fn run(c: &mut Cluster, words: &[&str]) -> Option<String> {
     let osds = || words[1..].iter().map(|w| w.parse().expect("an OSD's number")).collect::<Vec<OsdId>>();

@@ -309,7 +309,7 @@ impl Disks {
     }
 
     /// Lets a store use all of its devices after they became larger. Returns the size of the main one.
-    fn grow(&self) -> Result<u64, OpenError> {
+    pub fn grow(&self) -> Result<u64, OpenError> {
         let (devices, superblock) = self.devices()?;
         // The log keeps its size, so its device may get its old one back.
         if let Some(device) = self.get(Role::Db) {

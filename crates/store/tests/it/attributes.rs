@@ -50,7 +50,7 @@ fn write_block(set: &mut SnapSet, rng: &mut Rng, is_after_snapshot: bool) -> Byt
 /// A store in which object 0 has an attribute with a base, and the attribute's value.
 fn with_base() -> (SimDisk, Store, Bytes) {
     let (disk, mut rng) = (SimDisk::new(), Rng(1));
-    let (store, value) = (open(&disk), (0..20_000).map(|_| rng.next() as u8).collect());
+    let (store, value) = (open(&disk), rng.noise(20_000).into());
     commit(&store, first_txn().ops);
     commit(&store, vec![set(0, &value)]);
     commit(&store, vec![TxOp::Truncate { coll: COLL, oid: object(0), size: 1 }]);

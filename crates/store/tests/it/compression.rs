@@ -70,7 +70,7 @@ fn assert_sound(disk: &SimDisk, store: Store) {
 #[test]
 fn pieces_are_counted_as_kept_or_rejected() {
     let ((_disk, store), mut rng) = (new_store(), Rng(1));
-    let random: Bytes = (0..MIB / 4).map(|_| rng.next() as u8).collect();
+    let random: Bytes = rng.noise(MIB / 4).into();
     change(&store, vec![write(0, 0, &text(1, MIB)), write(1, 0, &random)]);
     read(&store, 0);
     let counts = store.compression_counts();
@@ -174,7 +174,7 @@ fn what_does_not_reach_the_ratio_or_is_not_wanted_is_stored_as_it_is() {
         space(&store).compressed.original
     };
     let mut rng = Rng(7);
-    let noise: Bytes = (0..MIB).map(|_| rng.next() as u8).collect();
+    let noise: Bytes = rng.noise(MIB).into();
     assert_eq!(compressed(write(0, 0, &noise)), 0);
     let text = text(1, MIB);
     assert_eq!(compressed(write(0, 0, &text)), MIB);
@@ -521,7 +521,7 @@ fn a_large_compressed_write_skips_small_gaps() {
     let (disk, store) = new_store();
     let noise = |n| {
         let mut rng = Rng(n + 1);
-        (0..BLOCK).map(|_| rng.next() as u8).collect::<Bytes>()
+        Bytes::from(rng.noise(BLOCK))
     };
     change(&store, (1..=1000).map(|n| write(n, 0, &noise(n))).collect());
     change(&store, (1..=1000).step_by(2).map(remove).collect());

@@ -26,7 +26,7 @@ fn fragmented(place: Place, mode: CompressionMode) -> (SimDisk, Vec<u8>) {
     write(&store, &mut content, 0, (0..SIZE / 64).flat_map(|_| [rng.next() as u8; 64]).collect());
     for _ in 0..300 {
         let off = rng.below((SIZE / BLOCK) as u64) as usize * BLOCK;
-        write(&store, &mut content, off, (0..BLOCK).map(|_| rng.next() as u8).collect());
+        write(&store, &mut content, off, rng.noise(BLOCK as u64));
         store.commit_step().unwrap();
     }
     store.close().unwrap();

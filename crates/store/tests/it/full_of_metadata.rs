@@ -47,7 +47,7 @@ fn full_disks(key_len: usize) -> [SimDisk; 2] {
     [SimDisk::raw(SIZE, 8 * MIB, &[]), SimDisk::within(SIZE).0].map(|disk| {
         let (store, mut rng) = (open(&disk), Rng(4));
         store.submit(0, &first_txn()).unwrap();
-        let mut random = |len| (0..len).map(|_| rng.next() as u8).collect::<Vec<u8>>();
+        let mut random = |len: usize| rng.noise(len as u64);
         for n in 0..OMAPS {
             let keys = (0..KEYS).map(|_| (random(key_len).into(), random(4000 - key_len).into())).collect();
             run(&store, TxOp::OmapSet { coll: COLL, oid: object(n), keys });
@@ -136,7 +136,7 @@ fn many_objects_can_be_removed_from_a_full_disk_without_a_pause() {
         let mut rng = Rng(5);
         let mut with_long_name = |n| {
             let mut oid = object(n);
-            oid.hobj.oid = (0..600).map(|_| rng.next() as u8).collect::<Vec<u8>>().into();
+            oid.hobj.oid = rng.noise(600).into();
             oid
         };
         let objects: Vec<GHObject> = (0..20_000).map(&mut with_long_name).collect();
@@ -220,7 +220,7 @@ fn power_can_fail_while_their_space_is_given_back() {
 #[test]
 fn a_large_change_is_refused_if_its_checkpoint_would_not_fit() {
     let mut rng = Rng(3);
-    let value = Bytes::from((0..16 * MIB).map(|_| rng.next() as u8).collect::<Vec<u8>>());
+    let value = Bytes::from(rng.noise(16 * MIB));
     // The second of two has to leave room for the checkpoint of the first.
     for (available, count, accepted) in [(20, 1, 0), (36, 1, 1), (40, 2, 1), (52, 2, 2)] {
         let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
@@ -241,7 +241,7 @@ fn a_large_change_is_refused_if_its_checkpoint_would_not_fit() {
 #[test]
 fn long_keys_are_refused_if_their_checkpoint_would_not_fit() {
     let mut rng = Rng(3);
-    let noise: Bytes = (0..MIB).map(|_| rng.next() as u8).collect();
+    let noise: Bytes = rng.noise(MIB).into();
     for (key_len, value_len) in [(noise.len(), 0), (16_000, 0), (4000, 4200)] {
         let disk = SimDisk::raw(SIZE, 64 * MIB, &[]);
         let store = open(&disk);
@@ -264,7 +264,7 @@ fn long_keys_are_refused_if_their_checkpoint_would_not_fit() {
 #[test]
 fn their_removal_is_refused_too() {
     let mut rng = Rng(3);
-    let noise: Vec<u8> = (0..16_000).map(|_| rng.next() as u8).collect();
+    let noise = rng.noise(16_000);
     let accepted = [26, 48].map(|available| {
         let disk = SimDisk::raw(SIZE, 8 * MIB, &[]);
         let store = open(&disk);
@@ -300,7 +300,7 @@ fn full_of_data(others: &[(Role, u64)]) -> (SimDisk, Store) {
 
 /// Something like the log of a PG.
 fn log_of(n: u64, entries: usize, rng: &mut Rng) -> Transaction {
-    let mut random = |len| (0..len).map(|_| rng.next() as u8).collect::<Vec<u8>>();
+    let mut random = |len| rng.noise(len);
     let keys = (0..entries).map(|_| (random(30).into(), random(200).into())).collect();
     Transaction { ops: vec![TxOp::OmapSet { coll: COLL, oid: object(n), keys }] }
 }
@@ -409,7 +409,7 @@ fn a_clone_can_be_removed_after_rows_were_refused() {
         store.commit_step().unwrap();
     }
     let snapset = |oid: &GHObject, rng: &mut Rng| {
-        let value = (0..50_000).map(|_| rng.next() as u8).collect();
+        let value = rng.noise(50_000).into();
         TxOp::SetAttrs { coll: COLL, oid: oid.clone(), attrs: [("snapset".into(), value)].into() }
     };
     run(&store, snapset(&head, &mut rng));
@@ -453,7 +453,7 @@ fn churn(seed: u64, steps: u64, key_max: usize) -> u64 {
     let (mut rng, mut refused) = (Rng(seed), 0);
     let db = [(Role::Db, 32 * MIB)];
     let disk = SimDisk::raw(96 * MIB, [4, 16][rng.below(2) as usize] * MIB, &db[..rng.below(3) as usize / 2]);
-    let noise: Bytes = (0..2 * MIB).flat_map(|_| rng.next().to_le_bytes()).collect();
+    let noise: Bytes = rng.noise(16 * MIB).into();
     let mut store = open(&disk);
     store.submit(0, &first_txn()).unwrap();
     let (mut len, mut data_share, commit_one_in) = (0, 0, 1 + rng.below(20));
@@ -518,7 +518,7 @@ const ROWS: u64 = 100;
 
 fn key(n: u64, row: u64) -> denc::ByteStr {
     let mut rng = Rng(n * ROWS + row + 1);
-    (0..32).flat_map(|_| rng.next().to_le_bytes()).collect::<Vec<u8>>().into()
+    rng.noise(256).into()
 }
 
 fn remove_keys(n: u64) -> TxOp {

@@ -8,8 +8,10 @@ use os::{
     Algorithm, Coll, Compression, CompressionMode, MemStore, ObjectRead, ReadError, ScrubRead, Splice, Transaction,
     TxOp,
 };
+use sorted::SortedMap;
 use store::sim::SimDisk;
 use store::{BlockDevice, Geometry, Options, Reader, Role, Store, Superblock};
+use twox_hash::XxHash3_64;
 use types::{GHObject, HObject, PgId, SNAP_HEAD, Uuid, op_flag};
 
 /// SplitMix64: small, seeded, the same everywhere.
@@ -26,6 +28,16 @@ impl Rng {
 
     pub fn below(&mut self, n: u64) -> u64 {
         self.next() % n.max(1)
+    }
+
+    /// Bytes that do not compress. Tests are not optimised, so making them one by one would take most of their time.
+    pub fn noise(&mut self, len: u64) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(len as usize + 8);
+        while bytes.len() < len as usize {
+            bytes.extend_from_slice(&self.next().to_le_bytes());
+        }
+        bytes.truncate(len as usize);
+        bytes
     }
 }
 
@@ -292,6 +304,29 @@ pub fn contents(s: &dyn ObjectRead) -> Result<Vec<String>, ReadError> {
 
 /// The same, of these collections.
 pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, ReadError> {
+    // Any hash that is compiled with the tests would be slow, and so would printing large attributes.
+    let sum = |data: &[u8]| XxHash3_64::oneshot(data);
+    let sums =
+        |attrs: SortedMap<ByteStr, Bytes>| attrs.into_iter().map(|(name, value)| (name, value.len(), sum(&value)));
+    listing(s, colls, &sum, &|attrs| format!("{:?}", attrs.map(sums).map(Vec::from_iter)))
+}
+
+/// The same in the form in which it was recorded with older stores.
+pub fn recorded_contents(s: &dyn ObjectRead) -> Result<Vec<String>, ReadError> {
+    let sum = |data: &[u8]| {
+        let mut sum = DefaultHasher::new();
+        sum.write(data);
+        sum.finish()
+    };
+    listing(s, &s.collections(), &sum, &|attrs| format!("{attrs:?}"))
+}
+
+fn listing(
+    s: &dyn ObjectRead,
+    colls: &[Coll],
+    sum: &dyn Fn(&[u8]) -> u64,
+    show_attrs: &dyn Fn(Option<SortedMap<ByteStr, Bytes>>) -> String,
+) -> Result<Vec<String>, ReadError> {
     let mut out = Vec::new();
     for coll in colls.iter().copied() {
         out.push(format!("{coll}"));
@@ -303,16 +338,10 @@ pub fn contents_of(s: &dyn ObjectRead, colls: &[Coll]) -> Result<Vec<String>, Re
                 assert!(s.read(coll, &oid, off, len)?.expect("listed") == part, "{oid}: {len} bytes at {off}");
             }
             let extents = s.extents(coll, &oid, 0, u64::MAX)?;
-            let (attrs, header) = (s.attrs(coll, &oid)?, s.omap_header(coll, &oid)?);
+            let (attrs, header) = (show_attrs(s.attrs(coll, &oid)?), s.omap_header(coll, &oid)?);
             // As in the listings that were recorded with older stores.
             let omap = (s.whole_omap(coll, &oid)?, false);
-            let mut sum = DefaultHasher::new();
-            sum.write(&data);
-            out.push(format!(
-                "{oid} {size} {} {:x} {extents:?} {attrs:?} {header:?} {omap:?}",
-                data.len(),
-                sum.finish()
-            ));
+            out.push(format!("{oid} {size} {} {:x} {extents:?} {attrs} {header:?} {omap:?}", data.len(), sum(&data)));
         }
     }
     Ok(out)

@@ -71,7 +71,7 @@ fn metadata_gets_the_space_of_deleted_data_on_a_full_file_system() {
     let (mut rng, promised) = (Rng(1), store.statfs().available);
     assert!(promised > 4 << 20, "half of {promised} bytes must exceed the reserve");
     for n in 0..promised / 2 / 20_000 {
-        let value: Vec<u8> = (0..20_000).map(|_| rng.next() as u8).collect();
+        let value = rng.noise(20_000);
         let keys = [("key".into(), value.into())].into();
         commit(&store, [Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(2000 + n), keys }] }]);
     }
@@ -92,7 +92,7 @@ fn metadata_is_merged_in_the_space_of_deleted_data_if_the_file_system_filled_up_
     let (store, mut rng) = (crate::gen_txn::open(&disk).unwrap(), Rng(1));
     let before = disk.kv.len();
     for _ in 0..300 {
-        let value: Vec<u8> = (0..60_000).map(|_| rng.next() as u8).collect();
+        let value = rng.noise(60_000);
         let keys = [("key".into(), value.into())].into();
         commit(&store, [Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(2000), keys }] }]);
     }
@@ -117,7 +117,7 @@ fn delete_and_fill_the_log(disk: &SimDisk, deleted: u64) -> MemStore {
     let first = [first_txn()].into_iter().chain((0..100).map(write)).chain((40..40 + deleted).map(remove));
     run(first.collect()).close().unwrap();
     let mut omap = |n, len| {
-        let value: Vec<u8> = (0..len).map(|_| rng.next() as u8).collect();
+        let value = rng.noise(len);
         let keys = [("key".into(), value.into())].into();
         Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(n), keys }] }
     };

@@ -23,3 +23,6 @@ mod rescue;
 mod reused_blocks;
 mod sharing;
 mod spillover;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use os::{Coll, ObjectRead, Transaction, TxOp};
 use store::{Store, fsck};
 
-use crate::gen_txn::{contents, object, options};
+use crate::gen_txn::{object, options, recorded_contents};
 
 fn packed(old: &str, name: &str) -> Vec<u8> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/format-{old}")).join(name);
@@ -53,14 +53,14 @@ fn opens_whole(old: &str, block: &str) {
 
     assert_eq!(fsck(&dir.0), []);
     let store = Store::open_read_only(&dir.0, options()).unwrap();
-    assert_eq!(contents(&store).unwrap().join("\n"), expected);
+    assert_eq!(recorded_contents(&store).unwrap().join("\n"), expected);
     drop(store);
     assert_eq!(format(), format!("spirula store, format {}", &old[..1]), "looking at it changes nothing");
 
     let store = Store::open_unthreaded(&dir.0, options()).unwrap();
     assert_eq!(format(), "spirula store, format 6");
     assert_eq!(store.meta()["whoami"], "3");
-    assert_eq!(contents(&store).unwrap().join("\n"), expected);
+    assert_eq!(recorded_contents(&store).unwrap().join("\n"), expected);
     let coll = Coll::Meta;
     let (objects, _) = store.list(coll, &types::GHObject::min(), usize::MAX).unwrap();
     let (oid, dest) = (objects[0].clone(), object(99));

@@ -133,7 +133,7 @@ fn with_much_metadata(place: Place) -> SimDisk {
         store.commit_step().unwrap();
     };
     submit(first_txn().ops);
-    let mut noise = |n: usize| (0..n).map(|_| rng.next() as u8).collect::<Bytes>();
+    let mut noise = |n: usize| Bytes::from(rng.noise(n as u64));
     let keys = (0..2000).map(|k| (format!("{k:04}").into(), noise(100))).collect();
     submit(vec![TxOp::OmapSet { coll: pg(0), oid: object(1), keys }]);
     submit(vec![write(0, 0, noise(SIZE as usize))]);

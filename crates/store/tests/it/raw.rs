@@ -462,7 +462,7 @@ fn faster_devices_can_get_their_old_size_back_until_the_store_uses_more() {
     // As a tool does, without growing it.
     let store = Store::open_unthreaded(&dir, options()).unwrap();
     let mut rng = Rng(1);
-    let keys = [("key".into(), (0..MIB).map(|_| rng.next() as u8).collect())].into();
+    let keys = [("key".into(), rng.noise(MIB).into())].into();
     let set = Transaction { ops: vec![TxOp::OmapSet { coll: Coll::Meta, oid: object(0), keys }] };
     [first_txn(), set].iter().for_each(|txn| store.submit(0, txn).unwrap());
     store.close().unwrap();
@@ -633,7 +633,7 @@ fn a_device_full_of_metadata_can_be_emptied_again() {
         };
         let mut values = Rng(4);
         let mut fill = |n| {
-            let mut value = || (0..100).map(|_| values.next() as u8).collect::<Bytes>();
+            let mut value = || Bytes::from(values.noise(100));
             let keys = (0..200).map(|k| (format!("a name of usual length {k}").into(), value())).collect();
             TxOp::OmapSet { coll: Coll::Meta, oid: object(n), keys }
         };

@@ -17,7 +17,7 @@ const COLL: Coll = Coll::Meta;
 fn store_with(dir: &Dir, change: impl Fn(u64, Bytes) -> TxOp) -> (Store, Vec<Bytes>) {
     let (store, mut rng) = (Store::open_unthreaded(&dir.0, Options::default()).unwrap(), Rng(1));
     store.submit(0, &first_txn()).unwrap();
-    let all: Vec<Bytes> = (0..3).map(|_| (0..40_000).map(|_| rng.next() as u8).collect()).collect();
+    let all: Vec<Bytes> = (0..3).map(|_| rng.noise(40_000).into()).collect();
     for (n, data) in (0..).zip(&all) {
         store.submit(n, &Transaction { ops: vec![change(n, data.clone())] }).unwrap();
         store.commit_step().unwrap();

@@ -11,7 +11,7 @@ const MIB: u64 = 1 << 20;
 
 fn value(n: u64) -> Bytes {
     let mut rng = Rng(n + 1);
-    (0..100_000).map(|_| rng.next() as u8).collect()
+    rng.noise(100_000).into()
 }
 
 fn run(store: &Store, op: TxOp) {
@@ -42,6 +42,7 @@ fn enlarged() -> (SimDisk, u64) {
     let count = overflow(&disk, 3 * MIB);
     disk.kv.set_len(40 * MIB).unwrap();
     disk.kv.sync().unwrap();
+    disk.grow().unwrap();
     (disk, count)
 }
 

@@ -351,6 +351,8 @@ impl Cluster {
             out: &mut out,
         };
         let result = f(host, &mut env);
+        // Or each object that is changed would be copied first.
+        drop(store);
         host.tokens = tokens;
         host.scrubs = scrubs;
         host.space = space;
@@ -450,7 +452,7 @@ impl Cluster {
                     }
                     let removed = txn.ops.iter().filter(|op| matches!(op, os::TxOp::Remove { .. })).count();
                     self.most_objects_removed = self.most_objects_removed.max(removed);
-                    host.live.apply(&txn).unwrap_or_else(|e| panic!("osd.{osd} {e}: {txn:?}"));
+                    host.live.apply_in_place(&txn).unwrap_or_else(|e| panic!("osd.{osd} {e}: {txn:?}"));
                     host.unsynced.push_back((token, txn));
                 }
                 PgOutput::Read { token, coll, oid, off, len } => {
@@ -678,7 +680,7 @@ impl Cluster {
                 continue;
             }
             let Some((token, txn)) = host.unsynced.pop_front() else { continue };
-            host.durable.apply(&txn).expect("it was applied once");
+            host.durable.apply_in_place(&txn).expect("it was applied once");
             let (go, keep) = std::mem::take(&mut host.held).into_iter().partition(|(t, _)| *t <= token);
             host.held = keep;
             let go: Vec<(Token, PgOutput)> = go;
