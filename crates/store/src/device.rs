@@ -93,7 +93,7 @@ pub trait BlockDevice: Send + Sync + fmt::Debug {
     fn discard(&self, _off: u64, _len: u64) -> io::Result<bool> {
         Ok(false)
     }
-    /// A discard frees only those of these that it covers.
+    /// The unit in which the device frees space. A discard frees only the units that it covers completely.
     fn discard_unit(&self) -> DiscardUnit {
         DiscardUnit::default()
     }
